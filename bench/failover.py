@@ -7,7 +7,8 @@ comes, and at its most aggressive beside ours with the same (heartbeat 10 ms, el
 connection tells, and a silent one, which only a timeout tells, always stand side by side.
 
 ``--against`` compares the kills and pauses with the voters of an earlier release, in turns. ``--lasting`` measures the faults of
-`bench/lasting_faults.py` instead: slow disks, and a client that can't reach the leader.
+`bench/lasting_faults.py` instead: slow disks, and a client that can't reach the leader. ``--after-restart`` only pauses
+leaders, each just after the former one has restarted, because a client's memory of that restart can delay a few failovers.
 """
 
 from __future__ import annotations
@@ -144,6 +145,22 @@ async def against(release: str, trials: int) -> list[dict[str, Any]]:
     return rows
 
 
+async def after_restart(trials: int) -> list[dict[str, Any]]:
+    """With default and with short timers. Each row has the ratio of its slowest sample to its median."""
+    rows = []
+    for who, options in (("incumbent", ()), ("incumbent 10/50", AGGRESSIVE)):
+        samples = []
+        with tempfile.TemporaryDirectory(prefix="incumbent-bench-") as directory:
+            async with running(Path(directory), options=options) as nodes:
+                for _ in range(trials):
+                    await one(nodes, Fault.KILLED, None)
+                    took, _ = await one(nodes, Fault.STOPPED, None)
+                    samples.append(took)
+        row = case(f"{who} {Fault.STOPPED}", samples)
+        rows.append(row | {"slowest_ratio": round(row["max_ms"] / row["p50_ms"], 2)})
+    return rows
+
+
 def lasting(rival: str | None, release: str | None, trials: int) -> list[dict[str, Any]]:
     systems: dict[str, lasting_faults.System] = {"incumbent": lasting_faults.built_in}
     if release is not None:
@@ -189,9 +206,17 @@ def main() -> None:
     arguments.add_argument("--rival", choices=["etcd", "zookeeper"], help="measure it too")
     arguments.add_argument("--against", choices=releases("0.6.0"), help="compare with this release's voters")
     arguments.add_argument("--lasting", action="store_true", help="measure slow disks and a failed link")
+    arguments.add_argument(
+        "--after-restart", action="store_true", help="pause leaders after a voter's restart"
+    )
     options = arguments.parse_args()
     if options.trials < 1:
         arguments.error("--trials: give 1 or more")
+    if options.after_restart:
+        if options.lasting or options.rival or options.against:
+            arguments.error("--after-restart: run it without --lasting, --rival and --against")
+        show("failover", asyncio.run(after_restart(options.trials)), as_json=options.json)
+        return
     if options.lasting:
         if options.rival == "zookeeper":
             arguments.error("--lasting: only etcd is measured beside it")

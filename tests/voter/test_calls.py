@@ -249,7 +249,7 @@ async def test_a_command_is_not_sent_to_a_leader_that_was_replaced_while_connect
         client = close_later(ClusterClient(addresses, "app", local))
         command = asyncio.create_task(client.submit(PUT, timeout=5))
         await asyncio.sleep(0)
-        assert list(client._callers) == ["a"]
+        assert list(client._pool._dials) == ["a"]
         local.learn("b")
         assert await command == DONE.result
         assert not voters["a"].calls
@@ -414,6 +414,6 @@ async def test_a_client_that_was_idle_finds_new_voters_at_the_addresses_of_its_u
 async def test_a_client_that_becomes_idle_closes_a_connection_on_which_something_has_just_arrived():
     async with scripted(a=answer(DONE)) as (addresses, _), asking(addresses) as client:
         await client.read(Range(b"k"), timeout=5.0)
-        connection = client._open_caller("a")._connection
+        connection = client._pool.get("a")._connection
         client.disconnect([])
         await asyncio.wait_for(connection.closed.wait(), 5)

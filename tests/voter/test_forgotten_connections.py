@@ -74,7 +74,7 @@ async def test_after_a_timeout_a_client_uses_new_connections(
     monkeypatch.setattr(client_module, "ATTEMPT_TIMEOUT_S", 600.0)
     async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as voters, voters.client() as client:
         await client.submit(LeaseGrant(LEASE, 600 * 10**9), timeout=20)
-        old: list[VoterConnection] = [await client._caller(name) for name in "abc"]
+        old: list[VoterConnection] = [await client._pool.dial(name) for name in "abc"]
         for caller in old:
             forget(caller._connection)
         with pytest.raises((OutcomeUnknown, TimeoutError)):
@@ -94,12 +94,12 @@ async def test_a_command_on_a_replaced_connection_still_gets_its_answer(
     monkeypatch.setattr(voter_connection, "PING_INTERVAL_S", 600.0)
     async with cluster(tmp_path, "a") as voters, voters.client() as client:
         await client.submit(LeaseGrant(LEASE, 600 * 10**9), timeout=20)
-        old = await client._caller("a")
+        old = await client._pool.dial("a")
         old._connection._transport.pause_reading()
         command = asyncio.create_task(client.submit(PutKey(b"k", b"v"), timeout=20))
         with pytest.raises(OutcomeUnknown):
             await client.renew(LEASE, timeout=0.1)
-        assert await client._caller("a") is not old
+        assert await client._pool.dial("a") is not old
         old._connection._transport.resume_reading()
         assert (await command).succeeded
 
@@ -108,7 +108,7 @@ async def test_a_client_with_a_busy_loop_keeps_a_watch_until_the_voter_is_silent
     monkeypatch.setattr(voter_connection, "PING_INTERVAL_S", 0.01)
     async with cluster(tmp_path, "a", timing=STEADY) as voters, voters.client() as client:
         result = await client.submit(PutKey(b"k", b"v"), timeout=20)
-        caller = await client._caller("a")
+        caller = await client._pool.dial("a")
         watch = asyncio.ensure_future(anext(caller.watch(b"k", None, result.revision)))
         for _ in range(40):
             time.sleep(0.02)

@@ -70,7 +70,7 @@ async def test_a_client_that_is_connected_to_a_minority_looks_for_the_other_vote
     async with scripted(a=answer(NOT_LEADER), b=answer(NOT_LEADER), c=answer(DONE)) as (addresses, _):
         client = close_later(ClusterClient(addresses, "app"))
         for name in "ab":
-            await client._caller(name)
+            await client._pool.dial(name)
         if was_leader:
             client._on_led("c", LeaderAnnounced(1, NodeId("c.0"), None))
             client._hint = None

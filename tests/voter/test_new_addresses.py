@@ -85,7 +85,7 @@ def send_clients_one_hello(nodes, monkeypatch):
 async def connect_to_all(client):
     await client.read(READ, timeout=TIMEOUT_S)
     for name in list(client.addresses):
-        await client._caller(name)
+        await client._pool.dial(name)
 
 
 @pytest.mark.slow
@@ -108,7 +108,7 @@ async def test_a_client_leaves_a_connection_to_another_node_at_the_leaders_forme
     async with scripted(c=answer(DONE)) as (new, _):
         hint = AnswerRefused(RefusedReason.NOT_LEADER, NodeId("c.0"), new["c"])
         async with scripted(a=answer(hint), c=answer(NOT_LEADER)) as (old, _), asking(old) as client:
-            await client._caller("c")
+            await client._pool.dial("c")
             assert await client.read(READ, timeout=TIMEOUT_S) == DONE.result
 
 
@@ -155,7 +155,7 @@ async def test_a_leader_at_a_new_address_is_rejected_with_the_certificate_of_a_c
         voter = one.voters["a"]
         voter._network._tls = Tls(files)
         client = close_later(ClusterClient(free_addresses("a"), CLUSTER, tls=Tls(files)))
-        client._locate(voter.me, one.addresses["a"])
+        client._pool.locate(voter.me, one.addresses["a"])
         with pytest.raises(IdentityMismatch, match="not for voter"):
             await client.read(READ, timeout=TIMEOUT_S)
 

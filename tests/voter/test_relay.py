@@ -97,7 +97,9 @@ def dial(close_later):
 async def behind_firewall(voters):
     async with firewall(voters.addresses) as wall:
         client = ClusterClient(wall.addresses, CLUSTER, first="a")
-        client._on_hello = client._locate = lambda *_: None  # the voters' own addresses bypass the firewall
+        client._pool.on_hello = client._pool.locate = lambda *_: (
+            None
+        )  # the voters' own addresses bypass the firewall
         try:
             await client.submit(GRANT, timeout=20)
             yield wall, client
@@ -172,7 +174,7 @@ async def test_a_command_whose_response_is_lost_is_unknown_and_sent_once(tmp_pat
         answer = caller.ask(Submit(PUBLIC), relay=True)
         await until(lambda: held)
         if cause == "connection":
-            voters.server("b").relay._client._open_caller("a").abort()
+            voters.server("b").relay._client._pool.get("a").abort()
         elif cause == "election":
             await voters.voters["a"].driver.transfer(voters.voters["c"].me)
         elif cause == "stop":
@@ -193,7 +195,7 @@ async def test_a_follower_that_cannot_connect_to_the_leader_rejects_the_command(
 async def test_a_follower_stops_connecting_to_a_leader_that_is_replaced(tmp_path, dial):
     async with running(tmp_path) as voters:
         hanging = asyncio.get_running_loop().create_future()
-        voters.server("b").relay._client._connection_to = lambda _: hanging
+        voters.server("b").relay._client._pool.dial = lambda _: hanging
         answer = (await dial(voters)).ask(Submit(PUBLIC), relay=True)
         await until(lambda: voters.voters["b"].driver.status().metrics.relayed == 1)
         await voters.voters["a"].driver.transfer(voters.voters["c"].me)
@@ -211,7 +213,7 @@ async def test_relayed_reads_take_turns_and_cannot_break_the_connection_for_comm
         command = caller.ask(Submit(PUBLIC), relay=True)
         await until(lambda: len(held) == 2)
         assert {type(request) for request, _ in held} == {Read, Submit}
-        voters.server("b").relay._reader._open_caller("a").abort()
+        voters.server("b").relay._reader._pool.get("a").abort()
         assert await first == AnswerUnknown()
         voters.release(held)
         assert isinstance(await command, AnswerDone)
@@ -275,7 +277,7 @@ async def test_a_slow_commit_is_not_mistaken_for_a_lost_link(tmp_path, monkeypat
     monkeypatch.setattr(voter_connection, "PING_INTERVAL_S", 0.3)
     async with running(tmp_path) as voters, behind_firewall(voters) as (wall, client):
         wall.reject("a")
-        await until(lambda: not client._open_caller("a"))
+        await until(lambda: not client._pool.get("a"))
         held = voters.hold_back()
         command = asyncio.create_task(client.submit(PUBLIC, timeout=60))
         await asyncio.sleep(1.5)
@@ -292,9 +294,27 @@ async def test_a_client_leaves_a_silent_leader_and_returns_after_the_repair(tmp_
         with pytest.raises(OutcomeUnknown):
             await asyncio.wait_for(client.submit(PUBLIC, timeout=600), 20)
         await client.submit(PUBLIC, timeout=20)
-        assert client._relay == "c"
+        assert client._pool.relay == "c"
         wall.repair()
         async with asyncio.timeout(20):
-            while client._relay is not None:
+            while client._pool.relay is not None:
                 await client.renew(LEASE, timeout=20)
                 await asyncio.sleep(0.02)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_link", [True, False], ids=["after a failed dial", "without a link to it"])
+async def test_a_request_for_the_new_leader_is_not_relayed_by_the_one_that_hangs(tmp_path, has_link):
+    async with running(tmp_path) as voters, behind_firewall(voters) as (wall, client):
+        wall.reject("b")
+        await client._pool.dial("c")
+        assert (await client._pool.reach("b"))[0] != "b"
+        if has_link:
+            wall.repair()
+        wall.drop("a")
+        client._random.choice = lambda choices: choices[0]
+        await voters.voters["a"].driver.transfer(voters.voters["b"].me)
+        await voters.all_follow("b")
+        await until(lambda: client._hint == "b")
+        assert (await client.submit(PUBLIC, timeout=20)).succeeded
+        assert client._pool.relay == (None if has_link else "c")

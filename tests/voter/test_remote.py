@@ -372,7 +372,7 @@ async def test_a_leader_that_is_gone_without_a_word_is_not_waited_for(
         leader = await three.leader()
         client = close_later(ClusterClient(three.addresses, CLUSTER))
         await client.submit(PutKey(b"k", b"1"), timeout=TIMEOUT_S)
-        await until(lambda: sum(client._open_caller(name) is not None for name in three.names) >= 2)
+        await until(lambda: sum(client._pool.get(name) is not None for name in three.names) >= 2)
         voter = three.voters[leader]
         for connection in list(voter._network._connections):  # as after SIGSTOP: nothing is read any more
             connection._transport.pause_reading()  # type: ignore[union-attr]

@@ -28,6 +28,20 @@ RELAYS = (
         (SIMULATION,),
     ),
     mutant(
+        "a former leader that hangs is chosen",
+        "voter/client/pool.py",
+        "responding or everybody",
+        "everybody",
+        "a_request_for_the_new_leader_is_not_relayed_by_the_one_that_hangs",
+    ),
+    mutant(
+        "a failed dial counts after an election",
+        "voter/client/pool.py",
+        "        self._awaited_until_s.pop(leader, None)\n",
+        "",
+        "a_request_for_the_new_leader_is_not_relayed_by_the_one_that_hangs",
+    ),
+    mutant(
         "the leader checks the follower's permissions",
         CLIENT,
         "caller.ask(request, origin=origin)",

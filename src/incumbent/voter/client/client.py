@@ -3,19 +3,19 @@
 A command is sent at most once. If its result is unknown, the caller decides what to do. Reads and renewals can be repeated without harm,
 so this module repeats them. The event loop's time only decides when to give up.
 
-Without a connection to the leader, requests go to another voter, which relays them (`serving/relay.py`).
+Without a connection to the leader, requests go to another voter, which relays them. `pool.py` chooses that voter.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, Coroutine, Mapping, Sequence
+from contextlib import aclosing
 from contextvars import Context
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from incumbent.consensus.api import Role
 from incumbent.errors import (
@@ -32,7 +32,7 @@ from incumbent.errors import (
 )
 from incumbent.ids import LeaseId, NodeId, Revision, name_of
 from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
-from incumbent.net.address import Address, show_address
+from incumbent.net.address import Address
 from incumbent.net.dialing import NEXT_ADDRESS_S
 from incumbent.net.tls import Tls
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestUnknown
@@ -40,15 +40,14 @@ from incumbent.ports import report_retry
 from incumbent.system.backoff import Backoff
 from incumbent.system.response_timeout import ResponseTimeout, ResponseTimer
 from incumbent.system.tasks import start_task
+from incumbent.voter.client.pool import VoterPool
 from incumbent.voter.client.voter_connection import AnswerOutcome, VoterConnection
 from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import LIMITS, NetworkLimits
-from incumbent.voter.transport.formation import id_of
 from incumbent.voter.transport.frames import (
     AnswerDone,
     AnswerRefused,
     AnswerUnknown,
-    Hello,
     LeaderAnnounced,
     OriginalClient,
     Read,
@@ -67,8 +66,6 @@ REDIRECTS_MAX: Final = 3
 """How many hints to follow without a pause. Two voters can name each other as the leader, so there is a limit."""
 ATTEMPT_TIMEOUT_S: Final = 1.0
 """A renewal without a response for this long is sent to another voter."""
-STANDBY_CHECK_S: Final = 0.5
-"""The shortest time between two checks for missing connections."""
 SILENCE_GRACE_S: Final = 0.02
 """When another leader is known, how long the former leader may take to refuse a request; nothing more, if it has not answered a probe for so
 long by then. A former leader that has announced the new one is alive: it has `ATTEMPT_TIMEOUT_S`, because its disk may be slow.
@@ -98,7 +95,6 @@ class ClusterClient:
         random: Random | None = None,
     ) -> None:
         """`first` is the voter to ask first, because it has just responded."""
-        self._addresses = dict(addresses)
         self._local_addresses = addresses  # not a copy, because the local voter updates them
         self._cluster = cluster
         self._local = local
@@ -108,13 +104,7 @@ class ClusterClient:
         self._random = random or Random(os.urandom(16))
         self._hint = first  # the name of the leader, as far as it is known
         self._last_leader: str | None = None  # the same, but kept when it did not answer
-        self._relay: str | None = None  # the voter that relayed the last request
-        # by voter without a connection, until when requests wait for it instead of using another
-        self._awaited_until_s: dict[str, float] = {}
-        self._redial_s: dict[str, float] = {}  # by voter, when `_redial` may dial it again
-        self._callers: dict[str, asyncio.Task[VoterConnection]] = {}
-        self._replaced = 0  # connections that were lost and dialled again
-        self._retired: dict[str, VoterConnection] = {}  # by voter, the connection that was replaced last
+        self._pool = VoterPool(addresses, self._dial, None if local is None else local.me, self._random)
         self._sent: dict[asyncio.Future[AnswerOutcome], str] = {}  # open requests, with their voters
         self._asked: dict[
             asyncio.Future[AnswerOutcome], str
@@ -126,9 +116,7 @@ class ClusterClient:
         self._term = 0  # the term of the newest leader that a voter announced
         self._terms: dict[str, int] = {}  # by voter, the term of the leader that it announced last
         self._transfers: dict[str, float] = {}  # by voter, when it last announced a transfer
-        self._standby_checked_s = 0.0
         self._follower: asyncio.Task[None] | None = None
-        self._closed = False
         self._room = asyncio.Semaphore(CALLS_MAX)
         self._answered_s = 0.0  # when a command or a read last succeeded
 
@@ -164,7 +152,7 @@ class ClusterClient:
         name = self._choose(None)
         try:
             async with asyncio.timeout(ATTEMPT_TIMEOUT_S):
-                _, caller = await self._reach(name)
+                _, caller = await self._pool.reach(name)
         except (EngineUnavailable, TimeoutError) as error:
             self._hint = None
             raise WatchLost(f"voter {name} could not be reached") from error
@@ -180,14 +168,14 @@ class ClusterClient:
         not_sent = AnswerRefused(RefusedReason.NOT_LEADER, leader)
         if encoded_bytes(request) + encoded_bytes(origin) > self._limits.frame_bytes_max - CALL_ROOM_BYTES:
             return AnswerRefused(RefusedReason.TOO_LARGE)  # the leader would close the shared connection
-        if self._closed or name not in self._local_addresses:
+        if self._pool.is_closed or name not in self._local_addresses:
             return not_sent
         self._follow_local()
-        self._addresses[name] = self._local_addresses[name]
+        self._pool.addresses[name] = self._local_addresses[name]
         deadline = _attempt_deadline(request, timeout)
         try:
             async with asyncio.timeout_at(deadline):
-                caller = self._open_caller(name) or await self._caller_while_leading(name)
+                caller = self._pool.get(name) or await self._caller_while_leading(name)
         except IncumbentError as error:
             return AnswerRefused(RefusedReason.NOT_LEADER, leader, detail=str(error))
         except TimeoutError:
@@ -196,51 +184,28 @@ class ClusterClient:
             return AnswerRefused(RefusedReason.NOT_LEADER)
         outcome = await self._response(name, caller, caller.ask(request, origin=origin), deadline)
         if isinstance(outcome, AnswerRefused) and outcome.reason is RefusedReason.NOT_LEADER:
-            self._locate(leader, None)
+            self._pool.locate(leader, None)
         return outcome
 
     @property
     def addresses(self) -> Mapping[str, Address]:
         """The addresses of the voters, as far as they are known."""
-        return self._addresses
-
-    def _on_hello(self, hello: Hello) -> None:
-        """Members change, and each voter's hello has the present addresses."""
-        if hello.members:
-            members = {name_of(member) for member in hello.members}
-            known = {name: address for name, address in hello.addresses if name in members}
-            if known:
-                self._addresses = known
-
-    def _locate(self, leader: NodeId, address: Address | None) -> None:
-        """A voter has heard from the leader that it reports, so its address for that leader is the current one."""
-        name = name_of(leader)
-        if address is not None:
-            self._addresses[name] = address
-        caller = self._open_caller(name)
-        if caller is not None and caller.hello is not None and id_of(caller.hello) != leader:
-            self._retire_caller(name, caller)  # another node runs at the leader's former address
+        return self._pool.addresses
 
     def count_lost_connections(self) -> int:
-        dialled = (task.result() for task in self._callers.values() if task.done() and _dialled(task))
-        return self._replaced + sum(not caller.is_open for caller in dialled)
+        return self._pool.count_lost()
 
     def disconnect(self, seeds: Sequence[Address]) -> None:
-        """Close the connections until the next request. That also tries `seeds`, because the voters may have changed by then."""
-        self._retire("", only_quiet=False)
-        self._addresses |= {
-            show_address(seed): seed for seed in seeds if seed not in self._addresses.values()
-        }
+        """See `VoterPool.disconnect`."""
+        self._pool.disconnect(seeds)
 
     async def close(self) -> None:
         """Close the connection to each voter. Open requests end with OutcomeUnknown."""
-        self._closed = True
-        tasks = [*self._callers.values(), *([self._follower] if self._follower else [])]
-        callers = [t.result() for t in self._callers.values() if t.done() and _dialled(t)]
-        callers += self._retired.values()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, *(caller.close() for caller in callers), return_exceptions=True)
+        followers = [] if self._follower is None else [self._follower]
+        for follower in followers:
+            follower.cancel()
+        await self._pool.close()
+        await asyncio.gather(*followers, return_exceptions=True)
 
     # one call
 
@@ -271,19 +236,19 @@ class ClusterClient:
         avoid: str | None = None
         trouble = "no voter is known"
         self._follow_local()
-        while not self._closed and (remaining := deadline - loop.time()) > 0:
+        while not self._pool.is_closed and (remaining := deadline - loop.time()) > 0:
             news = self._news
             wanted = self._choose(avoid, anyone=is_stuck)
             name, outcome = await self._attempt(wanted, request, remaining)
             avoid = name
-            self._relay = None
+            self._pool.relay = None
             match outcome:
                 case AnswerDone(result) if name != wanted:
-                    self._relay = name
+                    self._pool.relay = name
                     return result
                 case AnswerDone(result):
                     self._hint = self._last_leader = name
-                    self._keep_standby()
+                    self._pool.keep_standby(name)
                     return result
                 case AnswerUnknown():
                     if self._hint == name:
@@ -308,7 +273,7 @@ class ClusterClient:
                     assert_never(outcome)
             is_stuck = isinstance(outcome, AnswerRefused) and loop.time() - began_s > NEXT_ADDRESS_S
             if is_stuck:  # the connected voters may be a partitioned minority, or too old to relay
-                self._redial(self._remote_voters())
+                self._pool.redial(self._pool.remote_voters())
             report_retry(EngineUnavailable(trouble))
             await self._pause(news, min(deadline - loop.time(), backoff.next_s()))
             redirects = 0
@@ -342,7 +307,7 @@ class ClusterClient:
                 self._hint = None if refused.leader is None else name_of(refused.leader)
                 self._last_leader = self._hint or self._last_leader
                 if refused.leader is not None:
-                    self._locate(refused.leader, refused.address)
+                    self._pool.locate(refused.leader, refused.address)
                 return self._hint is not None and self._hint != name
             case _:
                 raise ProtocolViolation(
@@ -358,14 +323,14 @@ class ClusterClient:
                 return name_of(local.me)
             leader = _leader_known_to(local)
             if leader is not None and leader != avoid and leader in self._local_addresses:
-                self._addresses[leader] = self._local_addresses[leader]
+                self._pool.addresses[leader] = self._local_addresses[leader]
                 return leader
-        if self._hint is not None and self._hint != avoid and self._hint in self._addresses:
+        if self._hint is not None and self._hint != avoid and self._hint in self._pool.addresses:
             return self._hint
         skipped = (avoid,) if anyone else (avoid, self._last_leader)
-        others = [name for name in self._addresses if name not in skipped]
-        connected = [name for name in others if self._open_caller(name)]
-        return self._random.choice(connected or others or list(self._addresses))
+        others = [name for name in self._pool.addresses if name not in skipped]
+        connected = [name for name in others if self._pool.get(name)]
+        return self._random.choice(connected or others or list(self._pool.addresses))
 
     async def _attempt(
         self, wanted: str, request: Request, seconds: float
@@ -381,11 +346,11 @@ class ClusterClient:
         try:
             if local is not None and name == name_of(local.me):
                 return name, await _ask_local(local, request, deadline)
-            caller = self._open_caller(name)
+            caller = self._pool.get(name)
             if caller is None:
                 was_leader = wanted == self._supposed_leader()
                 async with ResponseTimeout(deadline - loop.time()):
-                    name, caller = await self._reach(wanted)
+                    name, caller = await self._pool.reach(wanted)
                 if was_leader and self._supposed_leader() not in (wanted, None):
                     return wanted, f"voter {wanted} is no longer the leader"
         except TimeoutError:
@@ -417,8 +382,9 @@ class ClusterClient:
                 future.done() and not future.cancelled() and not isinstance(future.result(), AnswerUnknown)
             )
             if not was_answered and caller.is_unresponsive and not caller.is_retired:
-                self._retire(name)
-                self._awaited_until_s = dict.fromkeys(self._addresses, loop.time())
+                if self._hint == name:
+                    self._hint = None
+                self._pool.on_timeout()
                 caller.retire()  # also if it has closed, so that its other requests don't repeat this
 
     def _supposed_leader(self) -> str | None:
@@ -432,83 +398,15 @@ class ClusterClient:
             loop = asyncio.get_running_loop()
             self._prober = loop.call_later(SILENCE_GRACE_S, self._probe, context=Context())
 
-    def _retire(self, silent: str, *, only_quiet: bool = True) -> None:
-        """After a timeout, use new connections. A balancer that forgot this one may have forgotten the others, and each would
-        cost another timeout."""
-        if self._hint == silent:
-            self._hint = None
-        for name in list(self._callers):
-            if (caller := self._open_caller(name)) is not None and (caller.is_quiet or not only_quiet):
-                self._retire_caller(name, caller)
-
-    def _retire_caller(self, name: str, caller: VoterConnection) -> None:
-        del self._callers[name]
-        if name in self._retired:
-            self._retired[name].abort()
-        self._retired[name] = caller
-        caller.retire()
-
-    def _open_caller(self, name: str) -> VoterConnection | None:
-        task = self._callers.get(name)
-        if task is None or not task.done() or not _dialled(task):
-            return None
-        caller = task.result()
-        return caller if caller.is_open else None
-
-    async def _reach(self, wanted: str) -> tuple[str, VoterConnection]:
-        """Return the connection to `wanted`. If that fails or takes long, return one to another voter, and keep dialling."""
-        if (caller := self._open_caller(wanted)) is not None:
-            return wanted, caller
-        now_s = asyncio.get_running_loop().time()
-        wait_s = self._awaited_until_s.setdefault(wanted, now_s + NEXT_ADDRESS_S) - now_s
-        if wait_s > 0:
-            dial = self._connection_to(wanted)
-            await asyncio.wait([dial], timeout=wait_s)
-            if dial.done():
-                with suppress(EngineUnavailable, Overloaded):
-                    return wanted, dial.result()
-        return await self._reach_any(wanted)
-
-    async def _reach_any(self, wanted: str) -> tuple[str, VoterConnection]:
-        """Return the best open connection, or else the first that opens. If none does, raise the error of `wanted`."""
-        if self._closed or wanted not in self._addresses:
-            raise EngineUnavailable(f"voter {wanted} has left the cluster, or this client is closed")
-        if (found := self._best_open(wanted)) is not None:
-            self._redial([wanted])
-            return found
-        dials = {name: self._connection_to(name) for name in (wanted, *self._remote_voters())}
-        while (found := self._best_open(wanted)) is None:
-            if not (pending := [dial for dial in dials.values() if not dial.done()]):
-                return wanted, dials[wanted].result()
-            await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-        return found
-
-    def _best_open(self, wanted: str) -> tuple[str, VoterConnection] | None:
-        """Without a relay that has worked, the choice is random: a voter may be too old to relay, or partitioned."""
-        callers = {name: caller for name in self._remote_voters() if (caller := self._open_caller(name))}
-        for name in (wanted, self._relay):
-            if name in callers:
-                return name, callers[name]
-        return self._random.choice(list(callers.items())) if callers else None
-
-    def _redial(self, names: Sequence[str]) -> None:
-        """Dial missing connections in the background, at a limited rate."""
-        now_s = asyncio.get_running_loop().time()
-        for name in names:
-            if now_s >= self._redial_s.get(name, now_s) and not self._closed:
-                self._redial_s[name] = now_s + STANDBY_CHECK_S
-                self._connection_to(name)
-
-    def _remote_voters(self) -> list[str]:
-        own = None if self._local is None else name_of(self._local.me)
-        return [name for name in self._addresses if name != own]
-
-    async def _caller(self, name: str) -> VoterConnection:
-        return await asyncio.shield(self._connection_to(name))
+    def _dial(self, name: str, address: Address) -> Coroutine[Any, Any, VoterConnection]:
+        on_led = partial(self._on_led, name) if self._local is None else None
+        return VoterConnection.dial(
+            self._cluster, address, self._limits, self._pool.on_hello, on_led, self._tls, self._secrets
+        )
 
     async def _caller_while_leading(self, leader: str) -> VoterConnection | None:
         """Return the connection to `leader`, or None as soon as it is replaced. If it hangs, dialling takes seconds."""
-        dial = self._connection_to(leader)
+        dial = self._pool.dial(leader)
         while not dial.done():
             if leader != self._supposed_leader():
                 return None
@@ -519,26 +417,6 @@ class ClusterClient:
                 news.cancel()
         return dial.result()
 
-    def _connection_to(self, name: str) -> asyncio.Task[VoterConnection]:
-        """The open connection to `name`. Concurrent callers share one attempt to dial."""
-        task = self._callers.get(name)
-        if task is not None and task.done() and not (_dialled(task) and task.result().is_open):
-            self._replaced += _dialled(task)
-            task = None
-        if task is None:
-            on_led = partial(self._on_led, name) if self._local is None else None
-            address = self._addresses[name]
-            dial = VoterConnection.dial(
-                self._cluster, address, self._limits, self._on_hello, on_led, self._tls, self._secrets
-            )
-            task = self._callers[name] = start_task(dial, name=f"incumbent calls {name}", context=Context())
-            task.add_done_callback(partial(self._on_dialled, name))
-        return task
-
-    def _on_dialled(self, name: str, task: asyncio.Task[VoterConnection]) -> None:
-        if _dialled(task):
-            self._awaited_until_s.pop(name, None)
-
     async def _pause(self, news: asyncio.Event, seconds: float) -> None:
         try:
             async with asyncio.timeout(max(0.0, seconds)):
@@ -547,16 +425,6 @@ class ClusterClient:
             pass
 
     # who leads, without a voter of our own
-
-    def _keep_standby(self) -> None:
-        """Keep a connection to a second voter. It announces the next leader if the present one vanishes without a word."""
-        now_s = asyncio.get_running_loop().time()
-        if self._local is not None or now_s - self._standby_checked_s < STANDBY_CHECK_S:
-            return
-        self._standby_checked_s = now_s
-        others = [name for name in self._addresses if name != self._hint]
-        if others and not any(self._open_caller(name) for name in others):
-            self._connection_to(self._random.choice(others))
 
     def _on_led(self, voter: str, led: LeaderAnnounced) -> None:
         """A voter announces a leader. Requests to a former leader stop waiting."""
@@ -568,7 +436,8 @@ class ClusterClient:
         if led.term < self._term or (led.term == self._term and name == self._hint):
             return
         self._term = led.term
-        self._locate(led.leader, led.address)
+        self._pool.locate(led.leader, led.address)
+        self._pool.on_new_leader(name, self._last_leader)
         self._hint = self._last_leader = name
         news, self._news = self._news, asyncio.Event()
         news.set()
@@ -578,7 +447,7 @@ class ClusterClient:
             elif (
                 future in self._asked
                 and not self._is_transferring(receiver)
-                and (caller := self._open_caller(receiver))
+                and (caller := self._pool.get(receiver))
                 and caller.silent_for(SILENCE_GRACE_S)
             ):
                 _give_up(future)
@@ -589,9 +458,9 @@ class ClusterClient:
         """Ask leaders that owe an answer whether they are alive. Then their silence is known as soon as another voter leads."""
         self._prober = None
         for name in dict.fromkeys(self._asked.values()):
-            if (caller := self._open_caller(name)) is not None:
+            if (caller := self._pool.get(name)) is not None:
                 caller.probe()
-        if self._asked and not self._closed:
+        if self._asked and not self._pool.is_closed:
             self._prober = asyncio.get_running_loop().call_later(SILENCE_GRACE_S, self._probe)
 
     def _give_up_on_former(self, leader: str, term: int, alive: bool) -> None:  # noqa: FBT001  - called by a timer
@@ -630,6 +499,7 @@ class ClusterClient:
 
     def _on_local_leader(self, leader: str, former: str | None) -> None:
         """Give up requests to former leaders, which may have applied them and may never respond."""
+        self._pool.on_new_leader(leader, former)
         for future, receiver in self._sent.items():
             if receiver == leader:
                 self._await_leader(future, leader)
@@ -680,10 +550,6 @@ async def _ask_local(local: Driver, request: Request, deadline: float) -> Answer
 def _give_up(future: asyncio.Future[AnswerOutcome]) -> None:
     if not future.done():
         future.set_result(AnswerUnknown())
-
-
-def _dialled(task: asyncio.Task[VoterConnection]) -> bool:
-    return not task.cancelled() and task.exception() is None
 
 
 def _too_large(request: Request) -> InvalidInput:
