@@ -2,12 +2,15 @@
 
 import subprocess
 import sys
+import time
 
 import pytest
 
 import incumbent
+from incumbent.guardian.session_ender import UNLINKED_S
 from incumbent.recipes import Lock
-from tests.guardian.harness import PATIENCE_S, wait_until
+from tests.contrib.test_shared_client import guardians_of
+from tests.guardian.harness import PATIENCE_S, is_guardian, wait_until
 from tests.servers.redis import redis
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
@@ -90,3 +93,27 @@ def test_a_waiter_with_a_long_ttl_is_guarded_before_it_joins(server):
             finally:
                 process.kill()
         wait_until(lambda: len(candidates()) == 1, "the end of the session")
+
+
+RESTARTS = """
+import os
+client = incumbent.Client(URL, guardian=True)
+with client.lock("x"):
+    print(flush=True)
+    input()
+os.execv(sys.executable, [sys.executable, "-c", "input()"])
+"""
+
+
+def test_a_guardian_leaves_after_its_process_has_become_another_program(server):
+    with start(server, RESTARTS) as process:
+        try:
+            process.stdout.readline()
+            (guardian,) = map(int, guardians_of(process.pid))
+            process.stdin.write(b"\n")
+            process.stdin.flush()
+            time.sleep(UNLINKED_S)
+            wait_until(lambda: not is_guardian(guardian), "the guardian's exit")
+            assert process.poll() is None
+        finally:
+            process.kill()

@@ -57,6 +57,9 @@ RETRY_MAX_S: Final = 1.0
 LOGIN_S_MAX: Final = 2.0
 """How long a slow login may continue after the release delay, before it is tried again."""
 CLOSE_TIMEOUT_S: Final = 1.0
+UNLINKED_S: Final = 10.0
+"""How long a process is still guarded after its pipe has closed. A dying one is dead long before that. One that has called
+exec lives on, and renews none of those sessions."""
 
 
 class CommandReader:
@@ -345,6 +348,7 @@ async def _until_quit_or_death(
             return
         if reader.ended:
             loop.remove_reader(reader.fd)  # this does not mean that the process is dead; the kernel will tell
+            sessions.quit_after_s = sessions.quit_after_s or UNLINKED_S
         if sessions.quit and not over.done():
             over.set_result(True)
         if sessions.quit_after_s:
