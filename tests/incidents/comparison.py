@@ -101,6 +101,8 @@ class Comparison:
     def _compare_terms(self, sample: Sample) -> None:
         for shown, following in zip_longest(sample.terms, sample.terms[1:]):
             real = self._terms.get(shown.token)
+            if real is None and self._may_never_have_begun(shown):
+                continue
             if real is None or real.candidate != shown.candidate:
                 self._note(Mismatch.INVENTED, sample.view, shown.token, f"{shown}, but really {real}")
                 continue
@@ -120,6 +122,14 @@ class Comparison:
                 self._compare_order(sample, shown, following)
                 if len(own | other) == 1:
                     self._compare_gap(sample, following, real, successor)
+
+    def _may_never_have_begun(self, shown: ShownTerm) -> bool:
+        """A candidate writes the record just before its term, so a fault can come between the two."""
+        at_ms = shown.began_ms
+        is_near_fault = any(abs(fault_ms - at_ms) <= FAILOVER_MS for fault_ms in self._truth.faults_ms)
+        terms = self._truth.terms
+        is_taken = any(term.began_ms + TOLERANCE_MS < at_ms < term.ended_ms - TOLERANCE_MS for term in terms)
+        return is_near_fault and not is_taken
 
     def _compare_order(self, sample: Sample, shown: ShownTerm, following: ShownTerm) -> None:
         real, successor = self._terms[shown.token], self._terms[following.token]

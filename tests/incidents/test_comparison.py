@@ -65,6 +65,20 @@ def test_a_term_may_be_missing_only_if_it_could_not_be_recorded(renewed_ms, mism
     assert found(history(), truth=replace(TRUTH, terms=terms)) == mismatches
 
 
+@pytest.mark.parametrize(
+    ("began_ms", "fault_ms", "mismatches"),
+    [
+        (7000, 7010, set()),
+        (7000, 7001 + FAILOVER_MS, {Mismatch.INVENTED}),
+        (12_000, 12_010, {Mismatch.INVENTED}),
+    ],
+    ids=["next to a fault", "without a fault", "during another term"],
+)
+def test_a_record_without_a_term_is_accepted_only_next_to_a_fault(began_ms, fault_ms, mismatches):
+    sample = history({}, {"token": 2, "candidate": "c", "began_ms": began_ms})
+    assert found(sample, truth=replace(TRUTH, faults_ms=[fault_ms])) == mismatches
+
+
 def test_a_stepped_clock_explains_only_its_own_error():
     truth = replace(TRUTH, steps=[ClockStep("b", 0, 60_000), ClockStep("b", 2000, 3_600_000)])
     assert found(history({}, {"began_ms": 3_609_000, "gap_ms": 3_604_000}), truth=truth) == set()
