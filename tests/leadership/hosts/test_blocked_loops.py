@@ -1,6 +1,7 @@
 """A client gives up a term without running work once the application's event loop has been silent for a TTL."""
 
 import asyncio
+import itertools
 from contextlib import asynccontextmanager
 from unittest.mock import Mock
 
@@ -11,6 +12,7 @@ from incumbent.leadership.core.idle_work import IdleWork
 from incumbent.leadership.core.workers import Workers
 from incumbent.recipes import Missed, blocking
 from incumbent.sim.loop import simulate
+from incumbent.system.loop_ping import DELAYS_MAX
 from incumbent.system.portal import LOOK_S
 from tests.leadership.core.simulation import HostLoops, acquired
 from tests.leadership.lab import TTL_S, Lab, until
@@ -222,6 +224,60 @@ def test_a_schedule_that_hangs_between_runs_is_replaced_and_campaigns_again():
         second.cancel()
         await until(lambda: runs[-1][1] == "first")
         assert [at for at, *_ in runs] == [10 * (n + 1) for n in range(len(runs))]
+
+    play(story)
+
+
+async def keep_blocking(pair, host, calls_s):
+    """Back-to-back blocking calls, with only a few turns of the loop between them."""
+    for call_s in itertools.cycle(calls_s):
+        await asyncio.shield(pair.loops.block(host, call_s * TTL_S))
+
+
+SLOW_CALLS = {"even": [1.4], "long": [10], "uneven": [9, 1.1, 1.1, 1.1, 0.2]}
+
+
+@pytest.mark.parametrize("calls", SLOW_CALLS)
+@pytest.mark.parametrize("form", [*WAITS, "short timeout"])
+def test_work_begins_on_a_loop_that_only_runs_between_long_calls(form, calls):
+    async def story(pair):
+        waits = WAITS | {"short timeout": lambda client: enter(client.lock("x").hold(timeout=5))}
+        waiter = pair.start(waits[form](pair.client))
+        pair.start(keep_blocking(pair, "first", SLOW_CALLS[calls]), None)
+        assert await asyncio.wait_for(waiter, 30 * max(SLOW_CALLS[calls]) * TTL_S)
+
+    play(story)
+
+
+@pytest.mark.parametrize("calls", SLOW_CALLS)
+@pytest.mark.parametrize("hosts", [["first"], ["first", "second"]], ids=["one process", "two processes"])
+def test_a_schedule_runs_on_loops_that_only_run_between_long_calls(hosts, calls):
+    async def story(pair):
+        runs = []
+        for host, client in zip(hosts, (pair.client, pair.other), strict=False):
+            pair.start(pair.schedule(client, every=1).run_async(recording(runs, host)), host)
+            pair.start(keep_blocking(pair, host, SLOW_CALLS[calls]), None)
+        await until(lambda: len(runs) >= 3, within_s=50 * max(SLOW_CALLS[calls]) * TTL_S)
+        assert len({at for at, *_ in runs}) == len(runs)
+
+    play(story)
+
+
+@pytest.mark.parametrize(("prompt_s", "limit_s"), [(3, 2 * HANG_S), (2 * DELAYS_MAX * LOOK_S + 3, TTL_S)])
+def test_a_loop_that_was_slow_gets_twice_that_time_until_it_has_responded_for_a_while(prompt_s, limit_s):
+    async def story(pair):
+        runs = []
+        pair.start(pair.schedule(pair.client, every=1).run_async(recording(runs, "first")))
+        await until(lambda: runs)
+        await pair.hang()
+        await asyncio.sleep(prompt_s + 0.5)
+        term = runs[-1][2]
+        assert term.is_valid
+        began_s = pair.now_s
+        pair.hang(5 * HANG_S)
+        await until(lambda: term.reason, within_s=5 * HANG_S)
+        assert pair.now_s - began_s == pytest.approx(limit_s, abs=4 * LOOK_S)
+        assert term.reason is Reason.LOOP_STALL
 
     play(story)
 

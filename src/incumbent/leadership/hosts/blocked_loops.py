@@ -2,6 +2,9 @@
 
 After a TTL of silence, a term without running work is given up. Running work keeps its term, because it may be what
 blocks the loop.
+
+Work needs several turns of its loop to begin. So a loop that has lately returned from a long silence gets more time, or it
+would lose each new term to its next blocking call.
 """
 
 from __future__ import annotations
@@ -15,6 +18,9 @@ from incumbent.leadership.hosts.body import Body, LoopBlocked
 from incumbent.leadership.support.environment import log
 from incumbent.system.loop_ping import LoopPing
 from incumbent.system.portal import LOOK_S
+
+SLOW_FACTOR: Final = 2
+"""A slow loop counts as hung after this many times its longest recent silence."""
 
 _pings: Final = WeakKeyDictionary[asyncio.AbstractEventLoop, LoopPing]()
 """Shared, so that the waiters of a blocked loop don't keep a lock for a TTL each."""
@@ -47,7 +53,13 @@ class BlockWatch:
     def _on_blocked(self, silent_s: float) -> None:
         body = self._body
         idle = body.idle
-        if idle is not None and not self._has_other_work() and idle.dismiss(body.workers, self._block):
+        is_hung = silent_s >= SLOW_FACTOR * self._ping.longest_delay_s
+        if (
+            is_hung
+            and idle is not None
+            and not self._has_other_work()
+            and idle.dismiss(body.workers, self._block)
+        ):
             cause = f"{self._describe(silent_s)}, and the term had no running work; look for a call that blocks it"
             self.given_up = LoopBlocked(cause, idle.undo)
         elif self._loop.is_running() and silent_s - self._reported_s >= body.ttl:
