@@ -32,6 +32,7 @@ from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.campaign.campaign import CampaignRun
+from incumbent.leadership.campaign.contest import no_answer
 from incumbent.leadership.campaign.queue_wait import CLAIM_AGAIN_S
 from incumbent.leadership.campaign.rules import lock_rules
 from incumbent.leadership.campaign.timed_wait import TimedWait, enter_timed
@@ -181,6 +182,9 @@ class SlotElections:
     @cached_property
     def groups(self) -> tuple[str, ...]:
         return (self.queue, *(slot.name for slot in self._all_slots()))
+
+    def undecided(self) -> EngineUnavailable:
+        return no_answer(self.context.engine_status, self.name)
 
     def _all_slots(self) -> list[Contender]:
         return [self._search.contender(number) for number in self._search.numbers]

@@ -48,6 +48,10 @@ class Contest(Protocol[T_co]):
         """
         ...
 
+    def undecided(self) -> EngineUnavailable:
+        """Return the error for an attempt that has run out of time."""
+        ...
+
 
 class TermContest:
     """The `Contest` for a term. Each attempt is a new campaign."""
@@ -58,13 +62,15 @@ class TermContest:
         self.queue = name
         self.groups: tuple[str, ...] = (name,)
         self._new_run = new_run
+        self._latest: CampaignRun | None = None
 
     def hold(self) -> CampaignRun:
-        return self._new_run()
+        self._latest = self._new_run()
+        return self._latest
 
     async def try_once(self, held: AsyncExitStack) -> Term | None:
         status = self.context.engine_status
-        campaign = self._new_run()
+        campaign = self.hold()
         if await self._is_still_taken():
             return None
         campaign.only_as_first()
@@ -85,7 +91,13 @@ class TermContest:
             return None
         if is_held_back:
             return None
-        raise no_answer(status, self.name)
+        raise self.undecided()
+
+    def undecided(self) -> EngineUnavailable:
+        complaint = None if self._latest is None else self._latest.health_complaint()
+        if complaint is None:
+            return no_answer(self.context.engine_status, self.name)
+        return EngineUnavailable(f"{self.name}: did not campaign, because the `healthy` check {complaint}")
 
     async def _is_still_taken(self) -> bool:
         """Any doubt returns False, so that a full attempt decides."""

@@ -26,7 +26,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import LockTaken, RetryLater
-from incumbent.leadership.campaign.contest import BRIEFLY_S, Contest, no_answer
+from incumbent.leadership.campaign.contest import BRIEFLY_S, Contest
 from incumbent.leadership.campaign.wait_limit import TimeIsUp, within
 from incumbent.system.timers import Timeout
 from incumbent.system.unmocked import sleep
@@ -127,7 +127,7 @@ class ClientLimit:
             if value is None and (obstacle := self._find_obstacle()) is not None:
                 raise obstacle
             return value
-        raise self._obstacle or no_answer(self._status, self._contest.name)
+        raise self._obstacle or self._contest.undecided()
 
     def _more_s(self) -> float:
         self._obstacle = self._find_obstacle()
