@@ -31,7 +31,12 @@ from incumbent.leadership.campaign.work import AsyncWork, BlockingWork, LeaderWo
 from incumbent.leadership.events import Listener
 from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.body import MarkedBlock
-from incumbent.leadership.hosts.calling_thread import CallingThread, is_serving, run_until_cancelled
+from incumbent.leadership.hosts.calling_thread import (
+    CallingThread,
+    exit_other_threads,
+    is_serving,
+    run_until_cancelled,
+)
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.hosts.shared_hold import SharedAcquisition, acquisitions_of
@@ -288,6 +293,7 @@ def _is_suspended(task: asyncio.Task[object]) -> bool:
 @atexit.register
 def close_all() -> None:
     """Leave all elections when the program exits, so that the next leader need not wait."""
+    exit_other_threads()  # only daemon threads are left, and their `run` would print a traceback
     for connection in open_connections():
         _close(connection, AT_EXIT_S_MAX)
 

@@ -62,6 +62,8 @@ class CallingThread:
             raise
         finally:
             _serving.pop(self, None)
+        if self.must_exit:  # the job has ended during one of the functions
+            raise SystemExit(0)
         try:
             return job.result()
         except BlockFailed:
