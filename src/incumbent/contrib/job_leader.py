@@ -34,7 +34,7 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, Cluster, connect, connection_of, portal_of
-from incumbent.leadership.campaign.shutdown import is_stopping
+from incumbent.leadership.campaign.shutdown import is_stopping, record_failed_job
 from incumbent.leadership.connect import checked_ttl, context_of, new_candidate
 from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.leadership.election import Election
@@ -330,6 +330,8 @@ class JobLeader:
 
     def done(self, job: str, error: str | None = None) -> None:
         """Mark the job's last tick as finished, so that it is not reported as lost. Does not wait."""
+        if error is not None:
+            record_failed_job()
         self._finished.append(partial(self._record.finish, job, error))
 
     def skipped(self, job: str, error: str) -> None:

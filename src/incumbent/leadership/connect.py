@@ -24,6 +24,7 @@ from incumbent.engines.inputs import check_ttl
 from incumbent.engines.registry import ResolvedUrl
 from incumbent.errors import EngineUnavailable, InvalidInput, Unsupported
 from incumbent.leadership.campaign.campaign import CampaignRun
+from incumbent.leadership.campaign.open_jobs import track_campaigns
 from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.pool import SessionPool
@@ -179,6 +180,7 @@ class Cluster:
     def __init__(self, context: ClientContext, campaigns: set[CampaignRun], candidate: str) -> None:
         self._context = context
         self._campaigns = campaigns
+        track_campaigns(campaigns)
         self._candidate = candidate
         # Computed once, because each lock creates an election.
         self._unsupervised = SupervisionOptions.of(context.lease_ttl)

@@ -30,6 +30,7 @@ from incumbent.errors import (
     NotFirst,
     VersionConflict,
 )
+from incumbent.leadership.campaign.shutdown import record_cut_off_job
 from incumbent.leadership.campaign.work import CancellationWatch, LeaderWork
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.hosts.options import Healthy
@@ -283,6 +284,7 @@ class Schedule:
             term.check()
             await self._report.run(tick.at, work(tick, term))
         except (asyncio.CancelledError, LeadershipLost):
+            record_cut_off_job()
             logger.warning(
                 "schedule %s: the run for %s was interrupted (%s) and may be incomplete; %s",
                 self.name,

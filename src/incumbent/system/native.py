@@ -256,6 +256,11 @@ class ThreadOrGreenlet:
         return self._thread.name
 
     @property
+    def outlasts_main_thread(self) -> bool:
+        """Whether Python waits for it before it exits."""
+        return not self._thread.daemon and self._thread is not threading.main_thread()
+
+    @property
     def is_alive(self) -> bool:
         return self._thread.is_alive() if self._greenlet is None else not self._greenlet.dead
 

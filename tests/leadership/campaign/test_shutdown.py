@@ -247,11 +247,11 @@ STUCK = {
 
 @pytest.mark.timing  # the process exits at a fixed time, even if it has not logged yet
 @pytest.mark.parametrize("form", STUCK)
-def test_a_job_that_outlasts_the_grace_period_is_stopped_and_the_exit_code_is_0(form, running, client):
+def test_a_job_that_outlasts_the_grace_period_is_stopped_and_the_exit_code_is_143(form, running, client):
     program, message = STUCK[form]
     with running(HEAD + program, grace=0.2) as leader:
         leader.wait_for("started")
-        assert leader.stop() == 0
+        assert leader.stop() == 143
     assert message in "\n".join(leader.lines)
     assert "Traceback" not in "\n".join(leader.lines)
     with client.election("schedule/a").campaign(timeout=PATIENCE_S) as term:
@@ -273,8 +273,131 @@ client.schedule("b", **OPTIONS).run(fail)
         leader.process.terminate()
         leader.wait_for("KeyError: 'failed'")
         (tmp_path / "finish").touch()
-        assert leader.process.wait(PATIENCE_S) == 0
+        assert leader.process.wait(PATIENCE_S) == 1
     assert leader.lines[-2:] == ["finished", "exited"]
+
+
+FAILS = """
+def job(*arguments):
+    say("started")
+    while not arguments[-1].handover_requested:
+        time.sleep(0.01)
+    raise KeyError("failed")
+
+async def async_job(*arguments):
+    say("started")
+    await arguments[-1].wait_handover()
+    raise KeyError("failed")
+"""
+
+
+@pytest.mark.parametrize("form", THREE_JOBS)
+def test_the_exit_code_reports_a_failed_job_wherever_it_runs(form, running, monkeypatch):
+    if form == "uvloop":
+        monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, [installed(UVICORN_STANDARD), SRC])))
+    with running(HEAD + "print('buffered')" + FAILS + THREE_JOBS[form]) as leader:
+        leader.wait_for("started", 3)
+        assert leader.stop() == 1
+    assert leader.lines.count("exited") == leader.lines.count("buffered") == 1
+    assert "without its clean-up" not in "".join(leader.lines)
+
+
+WORK = """
+def hold(hold):
+    with hold:
+        say("started")
+        time.sleep(999)
+
+async def hold_async(hold):
+    async with hold:
+        say("started")
+        await asyncio.Event().wait()
+
+async def on_connection():
+    async with incumbent.connect(URL) as cluster:
+        await hold_async(incumbent.recipes.Lock(cluster, "x").hold())
+
+def until_stopped():
+    with client.lock("x"):
+        say("started")
+        threading.main_thread().join()
+
+def until_lost(term):
+    say("started")
+    while term.is_valid:
+        time.sleep(0.01)
+
+def until_handover(term):
+    term.handover_requested
+    say("started")
+    while not term.handover_requested:
+        time.sleep(0.01)
+
+def ignores_handover(term):
+    term.handover_requested
+    until_lost(term)
+
+def loses_term(_, term):
+    until_handover(term)
+    threading.Thread(target=client.election(term.election).operations.resign, daemon=True).start()
+    while True:
+        term.check()
+        time.sleep(0.01)
+
+def fails_in_a_pool():
+    say("started")
+    while not incumbent.leadership.campaign.shutdown.is_stopping():
+        time.sleep(0.01)
+    raise KeyError
+
+def scheduler(job):
+    from incumbent.contrib.apscheduler import BlockingScheduler
+    scheduler = BlockingScheduler(client, "a")
+    scheduler.add_job(job, "interval", id="job", seconds=0.2)
+    scheduler.start()
+"""
+EXIT_CODES = {
+    "lock": (143, "hold(client.lock('x'))"),
+    "semaphore": (143, "hold(client.semaphore('x', 2))"),
+    "async lock": (143, "asyncio.run(hold_async(client.lock('x')))"),
+    "lock on connect()": (143, "asyncio.run(on_connection())"),
+    "lock in a daemon thread": (
+        143,
+        "threading.Thread(target=hold, args=[client.lock('x')], daemon=True).start(); time.sleep(999)",
+    ),
+    "lock in a thread that finishes": (0, "threading.Thread(target=until_stopped).start(); time.sleep(999)"),
+    "one-off block": (143, "hold(client.election('e', one_off=True).campaign())"),
+    "one-off run that loses its term": (143, "client.election('e', one_off=True).run(until_lost)"),
+    "one-off run that returns": (0, "client.election('e', one_off=True).run(until_handover)"),
+    "block of a service": (0, "hold(client.election('e').campaign())"),
+    "run that loses its term": (143, "client.schedule('a', **OPTIONS).run(loses_term)"),
+    "failure with exit_with_term": (1, FAILS + "client.election('e').run(job, exit_with_term=True)"),
+    "APScheduler job that fails": (1, "scheduler(fails_in_a_pool)"),
+}
+EXIT_CODES_AFTER_THE_GRACE = {
+    "work that ignores the handover": (143, "client.election('e').run(ignores_handover)"),
+    "returned work with exit_with_term": (0, "client.election('e').run(until_handover, exit_with_term=True)"),
+    "thread that never ends": (
+        143,
+        "threading.Thread(target=time.sleep, args=[999]).start(); say('started')",
+    ),
+    "APScheduler job that hangs": (143, "scheduler(lambda: say('started') or time.sleep(999))"),
+}
+
+
+@pytest.mark.parametrize("form", EXIT_CODES | EXIT_CODES_AFTER_THE_GRACE)
+def test_the_exit_code_is_0_only_if_no_work_was_lost(form, running):
+    code, program = (EXIT_CODES | EXIT_CODES_AFTER_THE_GRACE)[form]
+    with running(HEAD + WORK + program, grace=60 if form in EXIT_CODES else 2) as worker:
+        worker.wait_for("started")
+        assert worker.stop() == code, worker.lines
+
+
+def test_a_lock_that_the_exit_cuts_off_is_named_in_the_log(running):
+    with running(HEAD + WORK + EXIT_CODES["lock"][1]) as worker:
+        worker.wait_for("started")
+        worker.stop()
+    assert "lock/x: the program exits after SIGTERM, although this is still held" in worker.lines
 
 
 def test_a_leader_that_exits_with_its_term_lets_the_other_jobs_finish(running, tmp_path):
@@ -351,7 +474,7 @@ start("a")
 """
     with running(HEAD + program, grace=0.1) as leader:
         leader.wait_for("started")
-        assert leader.stop() == 0
+        assert leader.stop() == 143
 
 
 async def test_bad_calls_are_rejected_and_install_nothing():

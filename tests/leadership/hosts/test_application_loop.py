@@ -128,7 +128,7 @@ async def test_a_check_whose_own_timeout_fires_because_the_loop_was_blocked_is_r
                 await asyncio.sleep(0.1)
         return True
 
-    probe = HealthProbe(healthy, 5, Tasks(), ttl=30)
+    probe = HealthProbe(healthy, 5, Tasks(), 30)
     application_loop.set(asyncio.get_running_loop())
     assert await client._connection().portal.call_async(probe.complaint()) is None
     assert len(checks) == 2
@@ -144,6 +144,44 @@ async def test_an_async_check_fails_once_the_loop_has_been_blocked_for_a_ttl(cli
         async with client.election("e", ttl=3, healthy=healthy, probe_interval=0.01).campaign() as term:
             terms.append(term)
             wait_until(lambda: term.reason, "the term has ended")
+    assert terms[0].reason is Reason.UNHEALTHY
+
+
+async def passes():
+    return True
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("progress_timeout", "steps"), [("10m", 1), (2, 12), (None, 12)], ids=["one step", "beats", "beats alone"]
+)
+async def test_an_async_check_tolerates_a_blocked_loop_while_the_work_makes_progress(
+    client, progress_timeout, steps
+):
+    election = client.election(
+        "e", ttl=2, healthy=passes, probe_interval=0.01, progress_timeout=progress_timeout
+    )
+    async with election.campaign() as term:
+        for _ in range(steps):
+            time.sleep(3 / steps)
+            term.beat()
+        await asyncio.sleep(0.1)
+        assert term.is_valid
+
+
+@pytest.mark.slow
+async def test_an_async_check_fails_after_the_progress_timeout_if_no_progress_is_expected(client):
+    terms = []
+
+    async def work(term):
+        terms.append(term)
+
+    async with leader_lifespan(client, "e", work, ttl=1.5, healthy=passes, progress_timeout=2.5)(None):
+        while not terms:
+            await asyncio.sleep(0.005)
+        began_s = time.monotonic()
+        wait_until(lambda: terms[0].reason, "the term has ended")
+        assert time.monotonic() - began_s > 2.4
     assert terms[0].reason is Reason.UNHEALTHY
 
 

@@ -95,3 +95,33 @@ def test_a_handler_of_the_programs_own_stays(tmp_path: Path) -> None:
         subprocess.run(["kill", str(child_of(process))], check=True)
         assert process.stdout.read() == "mine\n"
         assert process.wait(10) == 7
+
+
+FORKS = """
+import multiprocessing, os, signal, sys, time, warnings, incumbent
+warnings.simplefilter("ignore")
+client = incumbent.Client(sys.argv[1])
+{before}
+
+def ignores_exits():
+    while True:
+        try:
+            time.sleep(999)
+        except BaseException:
+            pass
+
+for _ in range(5):
+    child = multiprocessing.get_context("fork").Process(target=ignores_exits, daemon=True)
+    child.start()
+    child.terminate()
+    child.join(10)
+    print(os.getpid(), child.exitcode, flush=True)
+    child.kill()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("before", ["", "incumbent.stop_on_sigterm(); incumbent.stop_on_sigterm()"])
+def test_a_forked_child_of_a_first_process_inherits_none_of_our_handlers(tmp_path: Path, before: str) -> None:
+    with start(FORKS.format(before=before), f"local://{tmp_path}/x") as process:
+        assert process.communicate()[0] == f"1 {-signal.SIGTERM}\n" * 5

@@ -62,6 +62,7 @@ class TermMonitor:
         )
         self._lane, self._policy, self._deadlines = lane, policy, context.environment.deadlines
         self._body = body
+        self._seen_idle_ns = 0  # when it was last noticed that no progress is expected
         self._tasks: list[asyncio.Task[None]] = []
         # Many terms are over by then, and never need the task.
         self._starts = context.free_locks if is_free_lock else context.timers(LOOK_AGAIN_S_MIN)
@@ -159,12 +160,15 @@ class TermMonitor:
 
     async def _ask_program(self, probe: HealthProbe) -> None:
         while not self._term_state.over:
-            complaint = await probe.complaint()
+            complaint = await probe.complaint(self._since_beat_s)
             if complaint is not None:
                 log.error("%s: stepping down, because the `healthy` check %s", self._election, complaint)
                 self._term_state.end(Reason.UNHEALTHY)
                 return
             await sleep(self._supervision.probe_interval)
+
+    def _since_beat_s(self) -> float:
+        return (self._term_state.now_ns() - self._term_state.beat_ns) / NS_PER_S
 
     # --- progress: checked on the alarm's thread, because a stuck body may block the event loop ----------------------
 
@@ -174,13 +178,14 @@ class TermMonitor:
     @property
     def _progress_due_ns(self) -> int:
         assert self._supervision.progress_timeout is not None
-        return self._term_state.beat_ns + round(self._supervision.progress_timeout * NS_PER_S)
+        since_ns = max(self._term_state.beat_ns, self._seen_idle_ns)
+        return since_ns + round(self._supervision.progress_timeout * NS_PER_S)
 
     def _on_progress_due(self) -> None:
         if self._term_state.over:
             return
         if not self._body.expects_progress:
-            self._term_state.beat_ns = self._term_state.now_ns()
+            self._seen_idle_ns = self._term_state.now_ns()
         if self._term_state.now_ns() < self._progress_due_ns:
             self._expect_progress()
             return

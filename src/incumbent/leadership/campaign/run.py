@@ -35,9 +35,10 @@ async def run(
     *,
     supervision: SupervisionOptions,
     exits: bool,
+    one_off: bool,
 ) -> T:
     """See `Election.run`."""
-    stoppable = StoppableRun(context, election, exits=exits)
+    stoppable = StoppableRun(context, election, exits=exits, one_off=one_off)
     campaigns = _campaigns(
         context, new_campaign, work, standby, stoppable, supervision=supervision, exits=exits
     )

@@ -11,6 +11,7 @@ A run that has stopped never returns, because its caller would end the program w
 from __future__ import annotations
 
 import asyncio
+import atexit
 import logging
 import os
 import signal
@@ -18,23 +19,26 @@ import sys
 import threading
 import weakref
 from asyncio import events
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from contextlib import suppress
 from types import FrameType
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import Unsupported
+from incumbent.leadership.campaign import open_jobs
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.hosts.body import BlockFailed, WorkEnded
 from incumbent.leadership.hosts.calling_thread import exit_other_threads
+from incumbent.leadership.hosts.sigterm import EXIT_TERMINATED, handle_sigterm
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log, log_aside
 from incumbent.leadership.term import Term, body_of, notice_of
 from incumbent.system import native
 from incumbent.system.background_thread import BackgroundThread
-from incumbent.system.fork import before_fork, call_in_child
+from incumbent.system.fork import call_in_child
 from incumbent.system.portal import Portal
+from incumbent.system.unmocked import Thread
 
 T = TypeVar("T")
 
@@ -44,6 +48,7 @@ CLEAN_UP_S: Final = 0.75
 """After the grace period, cancelled work gets this long to end, and then the program as long again to exit."""
 POLL_S: Final = 0.01
 """How often a shutdown checks its runs, and repeats its signal."""
+EXIT_FAILED: Final = 1
 
 _runs: Final = set["weakref.ref[StoppableRun]"]()
 """Another thread can change a `WeakSet` while it is being copied."""
@@ -52,7 +57,7 @@ _stopped: Final = set[asyncio.Future[Any]]()
 
 
 def stop_on_sigterm(grace: Duration = STOP_GRACE_S) -> None:
-    """Make SIGTERM stop this process's elections and schedules gracefully, and then exit with code 0.
+    """Make SIGTERM stop this process's elections and schedules gracefully, and then exit.
 
     Call it in the main thread, before `run` or `run_async`. It replaces any handler for that signal, and a forked
     child gets the previous one back.
@@ -61,6 +66,8 @@ def stop_on_sigterm(grace: Duration = STOP_GRACE_S) -> None:
     `Term.handover_requested`, or loses its term immediately if it has never checked that. An exception from the work
     is only logged now. Once all of them have stopped, `SystemExit` is raised in the main thread, and wherever `run`
     or an event loop with `run_async` runs.
+
+    The exit code is 1 if work has failed during the stop, and 143 if work was cut off. Otherwise it is 0.
 
     Args:
         grace: How long the work has to finish before its term ends. The process exits at most 1.5 seconds later,
@@ -80,6 +87,23 @@ def is_stopping() -> bool:
     return _shutdown.is_requested
 
 
+def record_failed_job() -> None:
+    """During a stop, this decides the exit code, like `record_cut_off_job`. Otherwise it does nothing."""
+    _shutdown.record_loss(EXIT_FAILED)
+
+
+def record_cut_off_job() -> None:
+    _shutdown.record_loss(EXIT_TERMINATED)
+
+
+def code_of_immediate_exit(own: Term) -> int:
+    """Return the exit code of a stop that ends the whole process now, together with this term."""
+    has_other_work = any(run.is_working and run.delays_exit and run.term is not own for run in _live_runs())
+    if has_other_work or open_jobs.running_blocks():
+        record_cut_off_job()
+    return _shutdown.exit_code
+
+
 class Stopping(WorkEnded):
     """Ends a run's campaigns."""
 
@@ -89,13 +113,14 @@ class Stopping(WorkEnded):
 class StoppableRun:
     """One call of `Election.run`. If it `exits` with its term, that term lasts until the other runs have stopped."""
 
-    def __init__(self, context: ClientContext, election: str, *, exits: bool) -> None:
+    def __init__(self, context: ClientContext, election: str, *, exits: bool, one_off: bool) -> None:
         self.loop = asyncio.get_running_loop()
         self.is_on_portal = Portal.current() is not None
         self.term: Term | None = None  # until its campaign has ended
         self._context = context
         self._election = election
         self._exits = exits
+        self._one_off = one_off
         self._waiting: asyncio.Timeout | None = None  # while it campaigns
         self._has_stopped = False
 
@@ -129,6 +154,7 @@ class StoppableRun:
                 raise
             if not (waiting.expired() and isinstance(error, TimeoutError)):
                 log.exception("%s: the work failed while it was being stopped", self._election)
+                record_failed_job()
             raise Stopping from None
         finally:
             self._waiting = None
@@ -139,9 +165,19 @@ class StoppableRun:
 
     def set_term(self, term: Term | None) -> None:
         """Call this before each campaign, and before its work. Raises Stopping."""
+        is_unfinished = self.term is not None  # the run would repeat that term's work
         self.term = term  # before the check, so that a signal in between finds it
-        if is_stopping():
-            raise Stopping
+        if not is_stopping():
+            return
+        if is_unfinished and self._one_off:
+            record_cut_off_job()
+        raise Stopping
+
+    @property
+    def is_working(self) -> bool:
+        """False between a schedule's runs, and while the term is only being released."""
+        term = self.term
+        return term is not None and body_of(term).is_in_work and body_of(term).expects_progress
 
     @property
     def delays_exit(self) -> bool:
@@ -180,42 +216,30 @@ class _Shutdown:
 
     def __init__(self) -> None:
         self.is_requested = False
+        self.exit_code = 0
         self._may_exit = False
         self._grace_s = STOP_GRACE_S
         self._requests = native.new_queue()
         self._thread: BackgroundThread | None = None
-        self._previous: Callable[[int, FrameType | None], object] | int = signal.SIG_DFL
         call_in_child(self)
 
     def install(self, grace_s: float) -> None:
         self._grace_s = grace_s
-        previous = signal.signal(signal.SIGTERM, self._on_signal)
+        handle_sigterm(self._on_signal)
         if self._thread is None:
-            self._previous = signal.SIG_DFL if previous is None else previous
             # Started now, because Python 3.12 starts none after the main thread has ended.
             self._thread = BackgroundThread("incumbent-shutdown", self._supervise)
 
-    def block_during_fork(self) -> Callable[[], None] | None:
-        """A new child would drop a signal that arrives before it has its handler back."""
-        # After an early return, mypy would report the rest as unreachable on Windows.
-        if sys.platform != "win32" and self._thread is not None:
-            parent = os.getpid()
-            mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
-
-            def unblock() -> None:
-                if os.getpid() != parent:
-                    self.on_forked()
-                signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-
-            return unblock
-        return None
-
     def on_forked(self) -> None:
-        """The child has no such thread, and `multiprocessing` relies on SIGTERM to end it."""
+        """The child has no such thread."""
         _runs.clear()
-        if signal.getsignal(signal.SIGTERM) == self._on_signal:
-            signal.signal(signal.SIGTERM, self._previous)
+        open_jobs.forget_campaigns()
         _Shutdown.__init__(self)
+
+    def record_loss(self, exit_code: int) -> None:
+        """The first loss decides, because work that was cut off often fails too."""
+        if self.is_requested and not self.exit_code:
+            self.exit_code = exit_code
 
     def _on_signal(self, _signal: int, _frame: FrameType | None) -> None:
         if self._may_exit:
@@ -234,9 +258,11 @@ class _Shutdown:
         _wait_for_runs(grace_end_s)
         for run in _live_runs():
             if run.delays_exit and (term := run.term) is not None:
+                if run.is_working:
+                    record_cut_off_job()
+                    text = "%s: the work has not finished %g s after SIGTERM, so it is stopped"
+                    _report(logging.WARNING, text, term.election, self._grace_s)
                 run.end_term()
-                text = "%s: the work has not finished %g s after SIGTERM, so it is stopped"
-                _report(logging.WARNING, text, term.election, self._grace_s)
         _wait_for_runs(grace_end_s + CLEAN_UP_S)
         self._may_exit = True
         while native.time.monotonic() < grace_end_s + 2 * CLEAN_UP_S:
@@ -249,11 +275,10 @@ class _Shutdown:
             )
             BackgroundThread("incumbent-flush", sys.stdout.flush).join(POLL_S)  # a full pipe would block it
         finally:
-            os._exit(0)
+            os._exit(self.exit_code or EXIT_TERMINATED)
 
 
 _shutdown: Final = _Shutdown()
-before_fork.append(_shutdown.block_during_fork)
 
 
 def _live_runs() -> list[StoppableRun]:
@@ -287,12 +312,35 @@ def _raise_exit() -> None:
     loops = {run.loop for run in _live_runs() if not run.is_on_portal}
     if main_loop is not None:
         loops.add(main_loop)
+    for name, block in open_jobs.running_blocks():
+        if not open_jobs.can_finish(block, loops):
+            record_cut_off_job()
+            _report(logging.WARNING, "%s: the program exits after SIGTERM, although this is still held", name)
+    exit_code = _shutdown.exit_code
+    threads = [
+        each for each in threading.enumerate() if not each.daemon and each is not threading.main_thread()
+    ]
     for loop in loops:
         with suppress(RuntimeError):  # it is closed
-            loop.call_soon_threadsafe(sys.exit, 0)
+            loop.call_soon_threadsafe(sys.exit, exit_code)
     exit_other_threads()
-    if main_loop is None and not _has_main_code_ended():
-        sys.exit(0)
+    if main_loop is not None:
+        return
+    if not _has_main_code_ended():
+        sys.exit(exit_code)
+    if exit_code and threads:  # without any, Python is already calling the exit handlers
+        _finish_exit(exit_code, threads)
+
+
+def _finish_exit(exit_code: int, threads: list[Thread]) -> NoReturn:
+    """Once the main code has ended, Python ignores SystemExit. So take the remaining steps of its exit here."""
+    for thread in threads:
+        thread.join()
+    atexit._run_exitfuncs()  # noqa: SLF001  - `multiprocessing` calls it too
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(AttributeError, OSError, ValueError):  # it is missing, broken or closed
+            stream.flush()
+    os._exit(exit_code)
 
 
 def _has_main_code_ended() -> bool:

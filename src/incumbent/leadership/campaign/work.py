@@ -27,7 +27,7 @@ from functools import partial
 from typing import Any, Final, NoReturn, TypeAlias, TypeVar
 
 from incumbent.errors import InvalidInput, LeadershipLost
-from incumbent.leadership.campaign.shutdown import is_stopping
+from incumbent.leadership.campaign.shutdown import code_of_immediate_exit, is_stopping, record_failed_job
 from incumbent.leadership.campaign.stop_timer import StopTimer
 from incumbent.leadership.campaign.work_campaign import WorkCampaign
 from incumbent.leadership.hosts.body import EXIT_CODE, WorkEnded
@@ -134,6 +134,7 @@ class LeaderWork:
         except Exception as error:
             if exits and not (isinstance(error, LeadershipLost) and campaign.ended_for):
                 log.exception("%s: %s failed", term.election, self._name)
+                record_failed_job()
             body_of(term).set_exception(error)
             raise
         finally:
@@ -172,6 +173,7 @@ class LeaderWork:
             raise WorkFinished(made)  # unlike a result, an exception outranks a pending cancellation
 
         try:
+            body_of(term).is_in_work = True
             with tracking():
                 result = await call(begin)
                 if self._is_entered(result):
@@ -181,6 +183,7 @@ class LeaderWork:
                 elif self._in_thread is None:
                     result = await callbacks.awaited(await _awaitable(result))
         finally:
+            body_of(term).is_in_work = False
             shuts_down = cancellation.is_requested and campaign.ended_for in (None, Reason.CLOSED)
             # The garbage collector closes this coroutine if its event loop was closed first.
             if leftovers is not None and not shuts_down and not isinstance(sys.exception(), GeneratorExit):
@@ -213,7 +216,7 @@ class LeaderWork:
 
     def _exit(self, term: Term, campaign: WorkCampaign) -> NoReturn:
         """Exit without leaving the queue, so that no successor starts until this process is dead."""
-        exit_code = 0 if is_stopping() else self.exit_code
+        exit_code = code_of_immediate_exit(term) if is_stopping() else self.exit_code
         try:
             reason = campaign.ended_for or "the work was stopped"
             report = log.warning if exit_code else log.info

@@ -94,6 +94,7 @@ class Body:
     before_close: Callable[[], Awaitable[None]] | None = None  # runs in the task that closes the cluster
     host: tuple[Cancellation, native.ThreadOrGreenlet] | None = None  # if it runs on another event loop
     idle: IdleWork | None = None  # its latest wait for that event loop
+    is_in_work = False  # whether the work of `Election.run` has begun and not ended
     expects_progress = True  # not between a schedule's runs, nor after a lifespan's work has returned
     cause = ""  # why it was dismissed
     _has_outcome = _is_raising = _was_raised = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import math
+from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 from typing import Final
@@ -22,21 +23,30 @@ ATTEMPTS_MAX: Final = 2
 """An async check that fails after its loop was blocked is repeated, because a timeout inside it may have fired."""
 
 
-class HealthProbe:
-    """The health check of one election. One call at a time, also across terms: while one hangs, no other begins."""
+def _without_work() -> float:
+    return math.inf
 
-    def __init__(self, healthy: Healthy, timeout_s: float, tasks: Tasks, ttl: float = math.inf) -> None:
+
+class HealthProbe:
+    """The health check of one election. One call at a time, also across terms: while one hangs, no other begins.
+
+    An async check fails once its event loop has been blocked for `blocked_s_max` without any progress of the work.
+    """
+
+    def __init__(
+        self, healthy: Healthy, timeout_s: float, tasks: Tasks, blocked_s_max: float = math.inf
+    ) -> None:
         self._healthy = healthy
         self._timeout_s = timeout_s
-        self._ttl = ttl
+        self._blocked_s_max = blocked_s_max
         self._tasks = tasks
         self._hanging: asyncio.Task[object] | None = None
         self._in_thread: asyncio.Future[tuple[object, Exception | None]] | None = None
         self._is_async = inspect.iscoroutinefunction(healthy)  # any other function may block
         self._running: asyncio.Task[object] | None = None  # in which an async check runs now
 
-    async def complaint(self) -> str | None:
-        """Return what is wrong, or None if the program is healthy."""
+    async def complaint(self, since_beat_s: Callable[[], float] = _without_work) -> str | None:
+        """Return what is wrong, or None if the program is healthy. `since_beat_s` returns the age of the latest progress."""
         loop = running_application_loop() if self._is_async else None
         if loop is None:
             answer = self._start()
@@ -48,9 +58,9 @@ class HealthProbe:
         complaint = None
         for _ in range(ATTEMPTS_MAX):
             answer = self._start()
-            blocked_s = await self._wait_while_loop_runs(answer, loop)
+            blocked_s, is_hung = await self._wait_while_loop_runs(answer, loop, since_beat_s)
             complaint = self._complaint_about(answer)
-            if complaint is not None and blocked_s >= self._ttl:
+            if is_hung and complaint is not None:
                 return f"could not run, because the event loop has been blocked for {blocked_s:.1f} s"
             if complaint is None or not blocked_s or not answer.done():
                 break
@@ -74,16 +84,16 @@ class HealthProbe:
         return None if answer.result() else f"returned {answer.result()!r}"
 
     async def _wait_while_loop_runs(
-        self, answer: asyncio.Task[object], loop: asyncio.AbstractEventLoop
-    ) -> float:
-        """Return the longest time for which other code blocked the loop.
+        self, answer: asyncio.Task[object], loop: asyncio.AbstractEventLoop, since_beat_s: Callable[[], float]
+    ) -> tuple[float, bool]:
+        """Return the longest time for which other code blocked the loop, and whether that has ended the wait.
 
-        That time doesn't count, because the code may be the leader's work. But a TTL of it ends the wait.
+        That time doesn't count towards the check's time limit, because the code may be the leader's work.
         """
         ping = LoopPing()
         parts_left = TIMEOUT_PARTS
         blocked_s = 0.0
-        while parts_left and blocked_s < self._ttl and not answer.done():
+        while parts_left and not answer.done():
             ping.send(loop)
             await asyncio.wait({answer}, timeout=self._timeout_s / TIMEOUT_PARTS)
             is_in_check = self._running is not None and asyncio.current_task(loop) is self._running
@@ -91,7 +101,9 @@ class HealthProbe:
                 parts_left -= 1
             elif not answer.done():
                 blocked_s = max(blocked_s, ping.age_s())
-        return blocked_s
+                if min(ping.age_s(), since_beat_s()) >= self._blocked_s_max:
+                    return blocked_s, True
+        return blocked_s, False
 
     async def _ask(self) -> object:
         if self._is_async:

@@ -1,0 +1,44 @@
+"""Finds the blocks that an exit would cut off, for the exit code of `stop_on_sigterm`.
+
+Only work that is meant to reach its end counts: the block of a lock, a semaphore or an election with `one_off`. A signal
+handler calls these functions, so they take no lock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from typing import Final
+from weakref import WeakValueDictionary
+
+from incumbent.leadership.campaign.campaign import CampaignRun
+from incumbent.leadership.hosts.block import Block
+
+_clusters: Final = WeakValueDictionary[int, set[CampaignRun]]()
+
+
+def track_campaigns(open_campaigns: set[CampaignRun]) -> None:
+    """Include a cluster's campaigns for as long as that set exists."""
+    _clusters[id(open_campaigns)] = open_campaigns
+
+
+def forget_campaigns() -> None:
+    """In a forked child: those blocks hold nothing here."""
+    _clusters.clear()
+
+
+def running_blocks() -> list[tuple[str, Block]]:
+    """Return each block with the name that it holds."""
+    found = []
+    for reference in _clusters.valuerefs():
+        for campaign in tuple(reference() or ()):
+            if campaign.is_one_off:
+                found += [(campaign.election, block) for block in campaign.running_blocks()]
+    return found
+
+
+def can_finish(block: Block, exiting_loops: Collection[asyncio.AbstractEventLoop]) -> bool:
+    """Whether the block continues after SystemExit has been raised in the main thread and on these event loops."""
+    if block.task is not None and block.task.get_loop() in exiting_loops:
+        return False
+    return block.thread is not None and block.thread.outlasts_main_thread
