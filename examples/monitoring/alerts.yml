@@ -95,6 +95,22 @@ groups:
             The previous run hangs, or its scheduler is blocked or has ended. Run `incumbent list URL`, and read the
             last leader's log.
 
+      # The first part lasts until a run succeeds, and its range bridges a failover. The second is for a frequent job
+      # whose failures the scrapes may miss. A single failure fires nothing if the next run soon succeeds.
+      - alert: IncumbentJobFailing
+        expr: >-
+          max by (election, job_id) (max_over_time(incumbent_job_failing[2m])) > 0
+          or (
+            sum by (election, job_id) (increase(incumbent_job_runs_total{outcome="failed"}[30m]))
+            / sum by (election, job_id) (increase(incumbent_job_runs_total[30m])) > 0.25
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Runs of {{ $labels.election }} {{ $labels.job_id }} fail, or may be incomplete
+          description: Run `incumbent list URL`, and read the log of the host that it names.
+
   - name: incumbent-voters
     rules:
       - alert: IncumbentVoterWithoutLeader

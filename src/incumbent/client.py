@@ -143,6 +143,7 @@ class Client(Cluster):
         healthy: Healthy | None = None,
         progress_timeout: Duration | None = None,
         on_stuck: Literal["raise", "exit", "kill"] | None = None,
+        on_error: Literal["raise", "log"] = "raise",
     ) -> Schedule:
         """Return a schedule whose ``run(job)`` calls ``job(tick, term)`` in one process at each scheduled time.
 
@@ -152,7 +153,7 @@ class Client(Cluster):
             self, name, every=every, at=at, cron=cron, timezone=timezone, missed=missed, on_time=on_time,
             missed_within=missed_within, missed_max=missed_max, at_least_once=at_least_once,
             candidate=candidate, fenced=fenced, ttl=ttl, healthy=healthy, progress_timeout=progress_timeout,
-            on_stuck=on_stuck,
+            on_stuck=on_stuck, on_error=on_error,
         )  # fmt: skip
 
     locked = decorator.locked

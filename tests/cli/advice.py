@@ -13,6 +13,7 @@ FOLLOWED = {
     "cli/check/command.py: engine bump": [f"{ADVICE}bump_makes_tokens_rise"],
     "cli/cluster/command.py: engine bump": [f"{RECOVERY}tokens_rise_after_a_second_restore"],
     "cli/elections/command.py: why": [f"{ADVICE}why_names_the_leader"],
+    "cli/elections/command.py: resign": [f"{ADVICE}resign_stops"],
     "cli/elections/command.py: resume": [f"{ADVICE}resume_ends"],
     "engines/cluster/backup.py: cluster snapshot": [f"{ADVICE}snapshot_creates"],
     "engines/etcd/history.py: engine bump": ["engines/etcd/test_restored.py::test_who_was_connected_sees"],
@@ -59,6 +60,8 @@ FOLLOWED = {
         "guardian/sidecar/test_advice.py::test_doctor_reports_a_container"
     ],
     "leadership/reports/explanation.py: undrain": [f"{ADVICE}undrain_lets"] * 2,
+    "leadership/reports/explanation.py: resign": [f"{ADVICE}resign_stops"],
+    "leadership/reports/explanation.py: history": [f"{ADVICE}history_shows_the_gap"],
     "leadership/reports/explanation.py: resume": [f"{ADVICE}resume_ends"],
     "net/security.py: certificates": [f"{ADVICE}certificates_creates"],
     "node/capacity.py: prune": [f"{ADVICE}prune_makes_room"],

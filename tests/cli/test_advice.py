@@ -27,7 +27,7 @@ from incumbent.net.security import ConnectionSecurity
 from incumbent.net.tls import TlsFiles
 from incumbent.node.api import RequestDone, RequestUnknown
 from incumbent.node.limits import Limits
-from incumbent.recipes import Semaphore
+from incumbent.recipes import Schedule, Semaphore
 from incumbent.recipes.sequence import Sequence
 from incumbent.run.entries import read_entries
 from incumbent.voter.client.operator import OperatorConnection
@@ -41,6 +41,8 @@ from tests.engines.records.test_recovery import next_token
 from tests.net.ports import free_addresses
 from tests.recipes.partition_logs.nodes import running
 from tests.recipes.standby.replicas import steady
+from tests.releases import processes
+from tests.releases.processes import background
 from tests.run.test_lost_runs import HOUR, invocation
 from tests.servers.mysql import REPLICA, mysql
 from tests.servers.zookeeper import zookeeper
@@ -87,6 +89,43 @@ async def test_resume_ends_a_pause(url, client, printed_by):
     message = await command("pause", url, "e")
     await follow(message if printed_by == "pause" else await why(url, "paused"), url, "e")
     assert await token(client)
+
+
+@pytest.mark.parametrize("printed_by", ["pause", "why"])
+async def test_resign_stops_the_jobs_of_a_paused_schedule(url, client, printed_by):
+    ticks = asyncio.Queue()
+    async with background(Schedule(client, "s", every=0.1).run(lambda tick, _: ticks.put(tick))):
+        await ticks.get()
+        message = await command("pause", url, "schedule/s")
+        assert "keeps running its jobs" in message
+        assert "paused, but the leader still runs jobs" in await command("list", url)
+        if printed_by == "pause":
+            await follow(message, URL=url)
+        else:
+            await follow(await command("why", url, "schedule/s"), url, "schedule/s")
+        runs = ticks.qsize()
+        await asyncio.sleep(0.5)
+        assert ticks.qsize() == runs
+        await command("resume", url, "schedule/s")
+        await until(lambda: ticks.qsize() > runs)
+
+
+async def test_history_shows_the_gap_in_which_a_run_was_skipped(url, client):
+    now = [50.0]
+    schedule = Schedule(client, "s", every=100, missed="skip", wall=lambda: now[0])
+    operations = client.election("schedule/s").operations
+    async with background(schedule.run(AsyncMock())):
+        await processes.until(schedule.last)
+    now[0] = 150.0
+    async with background(schedule.run(AsyncMock())):
+        await processes.until(lambda: is_skipped(operations))
+        assert "the run for 1970-01-01T00:01:40Z was skipped" in await command("list", url)
+        history = await follow(await command("why", url, "schedule/s"), url, "schedule/s")
+    assert len(history.splitlines()) == 2
+
+
+async def is_skipped(operations):
+    return [job.outcome for job in await operations.jobs()] == ["skipped"]
 
 
 async def test_undrain_lets_a_candidate_lead(url, client):

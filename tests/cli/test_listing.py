@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import sqlite3
 import time
 from contextlib import closing
@@ -119,7 +120,10 @@ async def test_list_shows_the_last_run_of_schedules_and_cron_jobs(cluster, run):
         assert "no run yet, overdue since 1970-01-01T01:00:00Z" in await run("list")
         now[0] = 3600.0
         await ticks.get()
-        assert "last run 1970-01-01T01:00:00Z on a, overdue since 1970-01-01T02:00:00Z" in await run("list")
+        line = r"last run 1970-01-01T01:00:00Z on a succeeded after \d+\.\d s, overdue since 1970-01-01T02:00:00Z"
+        async with asyncio.timeout(45):
+            while not re.search(line, await run("list")):
+                await asyncio.sleep(0.01)
     started = int(time.time())
     async with cluster.election("cron", candidate="b").campaign() as term:
         once = OncePer(context_of(cluster), "cron", period=3600, started=started, wall=time.time)

@@ -1,8 +1,9 @@
-"""The shipped alert for overdue jobs, with worker processes in `prometheus_client`'s multiprocess mode."""
+"""The shipped alerts for jobs, with worker processes in `prometheus_client`'s multiprocess mode."""
 
 import os
 import subprocess
 import sys
+import time
 from contextlib import ExitStack
 from http import HTTPStatus
 from pathlib import Path
@@ -35,7 +36,9 @@ class Host:
         self._env = os.environ | {"PROMETHEUS_MULTIPROC_DIR": str(directory)}
 
     def start(self, *jobs):
-        command = [sys.executable, PROGRAM, self.url, *jobs]
+        return self.run([sys.executable, PROGRAM, self.url, *jobs])
+
+    def run(self, command):
         worker = self._stack.enter_context(subprocess.Popen(command, env=self._env))
         self._stack.callback(worker.kill)
         return worker
@@ -77,6 +80,37 @@ def test_the_next_run_moves_with_the_term_and_ends_with_a_killed_worker(tmp_path
         worker.wait()
         second.start("healthy")
         until(lambda: second.next_run("leader") is None)
+
+
+def test_only_the_leading_worker_of_a_shared_directory_exports_a_failing_job(tmp_path):
+    def start(host):
+        command = [sys.executable, PROGRAM.with_name("nightly_worker.py"), host.url, "raises", due, "0"]
+        program = "from incumbent.contrib.prometheus import instrument; instrument(); import runpy, sys; "
+        command[1:1] = ["-c", f"{program}sys.argv.pop(0); runpy.run_path(sys.argv[0])"]
+        return host.run(command)
+
+    def failing(host):
+        return host.value("job_failing", "schedule/raises", job_id="")
+
+    due = str(round(time.time()) + 6)
+    with ExitStack() as stack:
+        first = Host(stack, tmp_path / "first")
+        second = Host(stack, tmp_path / "second")
+        start(first)
+        until(lambda: failing(first))
+        killed = start(second)
+        operations = stack.enter_context(incumbent.Client(first.url)).election("schedule/raises").operations
+        until(lambda: len(operations.candidates()) == 2)
+        survivor = start(second)
+        until(lambda: len(operations.candidates()) == 3)
+        operations.resign()
+        until(lambda: (failing(first), failing(second)) == (0, 1))
+        killed.kill()
+        killed.wait()
+        until(lambda: f"-{survivor.pid}-" in operations.history()[-1].candidate)
+        until(lambda: (failing(first), failing(second)) == (0, 1))
+        operations.resign()
+        until(lambda: (failing(first), failing(second)) == (1, 0))
 
 
 @pytest.mark.long

@@ -7,8 +7,10 @@ import time
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from unittest.mock import patch
 
 import pytest
+from kombu.exceptions import OperationalError
 from prometheus_client import CollectorRegistry, generate_latest
 
 import incumbent
@@ -21,12 +23,14 @@ from incumbent.contrib.tick_record import LastTick
 from incumbent.leadership.events import EventKind
 from incumbent.leadership.reports import job_runs
 from incumbent.leadership.reports.instruments import report_campaign
-from incumbent.leadership.reports.job_runs import OTHER_JOBS, JobsReport, RunOutcome
+from incumbent.leadership.reports.job_runs import OTHER_JOBS, JobsReport
+from incumbent.leadership.reports.scheduled import RunOutcome
 from incumbent.recipes import Schedule, schedule
 from incumbent.server.labels import NAMES_MAX
 from tests.contrib.beats import beats
 from tests.contrib.differential import until
 from tests.contrib.schedulers import leading, new, note, ran
+from tests.contrib.test_listed_jobs import jobs_at
 from tests.contrib.test_prometheus import event, registry, value
 from tests.releases import processes
 
@@ -51,6 +55,9 @@ class Job:
 
     def last_run(self):
         return self._value("job_last_run_time_seconds")
+
+    def failing(self):
+        return self._value("job_failing")
 
     def runs(self):
         counts = {str(outcome): self._value("job_runs_total", outcome=outcome) for outcome in RunOutcome}
@@ -314,7 +321,7 @@ def test_a_run_that_its_executor_cannot_start_counts_as_failed(registry, new):
 def test_the_schedulers_thread_writes_no_metrics(registry):
     """A signal handler that interrupts it would wait for jobs that need the same locks."""
     recorded = {"a": LastTick(1, next=2)}
-    report = scheduler_report.SchedulerReport("e", lambda: recorded, tuple, lambda _: 0)
+    report = scheduler_report.SchedulerReport("e", lambda: recorded, dict, tuple, lambda _: 0)
     report.started("a", 1)
     report.dispatched("a", RunOutcome.SENT)
     assert job_labels(registry) == set()
@@ -429,3 +436,44 @@ def test_celery_beat_follows_a_deployment_that_changes_and_removes_tasks(registr
     beats.run()
     until(lambda: Job(registry, "celery-beat", "changed").next_run() == start + 6 * HOUR)
     until(lambda: Job(registry, "celery-beat", "removed").next_run() == 0)
+
+
+@pytest.mark.slow
+def test_an_apscheduler_job_is_failing_until_it_succeeds_or_is_removed(registry, new):
+    divisor = [0]
+    scheduler = new()
+    for name in ("repaired", "removed"):
+        scheduler.add_job(
+            lambda name: 1 / (divisor[0] * (name == "repaired")), "interval", [name], seconds=0.2, id=name
+        )
+    repaired, removed = (Job(registry, "jobs", name) for name in ("repaired", "removed"))
+    leading(scheduler)
+    until(lambda: repaired.failing() and removed.failing())
+    divisor[0] = 1
+    until(lambda: repaired.failing() == 0)
+    assert removed.failing() == 1
+    scheduler.remove_job("removed")
+    until(lambda: removed.failing() == 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "error", [OperationalError("OOM"), TypeError("can't be encoded")], ids=["broker", "arguments"]
+)
+def test_a_task_that_beat_cannot_send_is_failing_until_it_is_sent(registry, beats, election_engine, error):
+    app = beats.app(beat_schedule={"a": {"task": "a", "schedule": HOUR}})
+    job = Job(registry, "celery-beat", "a")
+    beat = beats.start(app)
+    assert beats.run() == []
+    until(lambda: [each.last_run_ms for each in jobs_at(election_engine.url).values()] == [None])
+    with patch.object(app, "send_task", side_effect=error):
+        beats.clock.shift(HOUR)
+        beat.tick()
+    until(lambda: jobs_at(election_engine.url)["a"].outcome == "failed")
+    assert jobs_at(election_engine.url)["a"].error == type(error).__name__
+    beats.clock.shift(1)
+    assert beats.run() == []
+    until(job.failing)
+    assert beats.run(HOUR) == ["a"]
+    until(lambda: job.failing() == 0 and jobs_at(election_engine.url)["a"].error is None)
+    until(lambda: job.runs() == {"failed": 1, "sent": 1})

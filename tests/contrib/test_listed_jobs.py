@@ -1,5 +1,7 @@
 """Celery beat and APScheduler record the host and the next run of each job, for `incumbent list`."""
 
+import asyncio
+import sys
 import threading
 import time
 from datetime import UTC, datetime, timedelta
@@ -9,10 +11,10 @@ from apscheduler.executors.pool import ThreadPoolExecutor
 from celery.schedules import crontab, schedule
 
 import incumbent.blocking
-from incumbent.contrib.apscheduler import BackgroundScheduler
+from incumbent.contrib.apscheduler import AsyncIOScheduler, BackgroundScheduler
 from incumbent.contrib.pytest import election_engine
 from incumbent.contrib.tick_record import CELL, LastTick, TickRecord
-from incumbent.leadership.reports.scheduled import read_jobs
+from incumbent.leadership.reports.scheduled import OVERLAP, QueueHead, read_jobs
 from tests.contrib.beats import beats
 from tests.contrib.differential import until
 
@@ -90,6 +92,84 @@ def test_apscheduler_lists_a_job_that_hangs(election_engine):
     finally:
         released.set()
         scheduler.shutdown()
+
+
+async def is_cancelled():
+    asyncio.current_task().cancel()
+    await asyncio.sleep(60)
+
+
+async def loses_its_term():
+    raise incumbent.LeadershipLost(incumbent.Reason.RENEW_TIMEOUT)
+
+
+async def takes_a_moment():
+    await asyncio.sleep(0.3)
+
+
+@pytest.mark.slow
+async def test_apscheduler_lists_how_each_run_has_ended(election_engine):
+    scheduler = AsyncIOScheduler(election_engine.url, "jobs", ttl=600, timezone=UTC)
+    options = {"hours": 1, "next_run_time": datetime.now(UTC), "misfire_grace_time": None}
+    for job in (is_cancelled, loses_its_term, takes_a_moment, sys.exit):
+        scheduler.add_job(job, "interval", id=job.__name__, **options)
+    expected = {
+        "is_cancelled": ("interrupted", "cancelled"),
+        "loses_its_term": ("interrupted", "renew_timeout"),
+        "takes_a_moment": ("succeeded", None),
+        "exit": ("failed", "SystemExit"),
+    }
+
+    def outcomes():
+        return {name: (job.outcome, job.error) for name, job in jobs_at(election_engine.url).items()}
+
+    scheduler.start()
+    try:
+        await asyncio.to_thread(until, lambda: outcomes() == expected)
+        assert (await asyncio.to_thread(jobs_at, election_engine.url))["takes_a_moment"].duration_ms >= 290
+    finally:
+        scheduler.shutdown()
+        await asyncio.to_thread(scheduler._leader.close)
+
+
+@pytest.mark.slow
+def test_an_apscheduler_job_is_running_until_the_last_of_its_instances_has_ended(election_engine):
+    runs = []
+    scheduler = BackgroundScheduler(election_engine.url, "jobs", ttl=600, timezone=UTC)
+
+    def job():
+        runs.append(released := threading.Event())
+        if len(runs) == 2:
+            scheduler.reschedule_job("a", trigger="interval", hours=1)
+        released.wait(30)
+
+    scheduler.add_job(job, "interval", seconds=1, id="a", max_instances=2, misfire_grace_time=None)
+    scheduler.start()
+    try:
+        until(lambda: len(runs) == 2)
+        runs[0].set()
+        time.sleep(0.5)
+        assert jobs_at(election_engine.url)["a"].outcome in ("running", "skipped")
+        runs[1].set()
+        until(lambda: jobs_at(election_engine.url)["a"].outcome == "succeeded")
+    finally:
+        scheduler.shutdown()
+
+
+def test_a_predecessors_open_run_stays_unknown_until_a_run_ends():
+    def outcome():
+        (job,) = read_jobs({CELL: two.dump(1 << 18)}, (), 0, QueueHead(9, "host-2"))
+        return job.outcome, job.error
+
+    one, two = TickRecord("e", tuple), TickRecord("e", tuple)
+    one.begin({"a": LastTick(1.0, "", "host-1", 50.0)})
+    two.load(one.dump(1 << 18))
+    assert outcome() == ("unknown", "unknown")
+    two.begin({"a": LastTick(50.0, "", "host-2", 99.0)})
+    two.set_error("a", OVERLAP)
+    assert outcome() == ("running", "unknown")
+    two.finish("a", None, 1.0)
+    assert outcome() == ("succeeded", None)
 
 
 @pytest.mark.slow

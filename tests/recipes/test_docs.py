@@ -69,14 +69,18 @@ async def test_what_goes_on(section: str, tmp_path: Path) -> None:
 @pytest.mark.slow
 async def test_the_first_program_of_the_schedules_page(tmp_path: Path) -> None:
     def send_report(customer: str, until: float) -> None:
-        raise Enough(customer, until)
+        raise SystemExit(customer, until)  # an ordinary exception would only be logged
 
     program = blocks(ROOT / "docs/guides/schedules.md", "python")[0]
     program = program.replace("postgresql://app@db.internal/app", f"local://{tmp_path}/e")
     program = program.replace('cron="0 3 * * *", timezone="Europe/Berlin"', "every=0.5")
     names: dict[str, Any] = {"send_report": send_report, "customers": ["Ann"]}
-    with pytest.raises(Enough, match="Ann"):
-        await asyncio.to_thread(exec, program, names)
+
+    def run() -> None:
+        with pytest.raises(SystemExit, match="Ann"):
+            exec(program, names)
+
+    await asyncio.to_thread(run)
     await names["client"].close_async()
 
 

@@ -114,6 +114,14 @@ CASES = {
         next_run("no-longer-deployed"): "600x9 stale",
         leads("no-longer-deployed"): "1x9 stale",
     },
+    "IncumbentJobFailing": {
+        'incumbent_job_failing{election="bad",instance="a"}': "0x4 1x5 stale",
+        'incumbent_job_failing{election="bad",instance="successor"}': "0x11 1x9",
+        'incumbent_job_failing{election="repaired"}': "1x15 0x5",
+        'incumbent_job_failing{election="one-cut-run"}': "0x14 1x6",
+        'incumbent_job_runs_total{election="rarely",outcome="failed"}': "0+1x20",
+        'incumbent_job_runs_total{election="rarely",outcome="succeeded"}': "0+59x20",
+    },
     "IncumbentVoterWithoutLeader": {
         'incumbent_voter_has_leader{instance="bad"}': "1x10 0x10",
         'incumbent_voter_has_leader{instance="electing"}': "1x19 0",
@@ -178,6 +186,17 @@ def test_each_alert_fires_for_its_fault_only(tmp_path):
     for words in (["check", "rules", FILES / "alerts.yml"], ["test", "rules", tmp_path / "tests.yml"]):
         done = subprocess.run([program("promtool"), *words], capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_job_that_fails_every_other_run_fires_although_each_scrape_follows_a_success(tmp_path):
+    counters = [
+        f'incumbent_job_runs_total{{election="e",outcome="{each}"}}' for each in ("failed", "succeeded")
+    ]
+    scrapes = [
+        dict.fromkeys(counters, 30 * minute) | {'incumbent_job_failing{election="e"}': 0}
+        for minute in range(20)
+    ]
+    assert fired_alerts(FILES / "alerts.yml", scrapes, 60, tmp_path) == {"IncumbentJobFailing"}
 
 
 def test_elections_that_nobody_wins_fire_an_alert(tmp_path):

@@ -29,7 +29,8 @@ from incumbent.client import DEFAULT_TTL
 from incumbent.contrib.job_leader import RETRY_S, STEP_S_MAX, JobLeader
 from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
-from incumbent.leadership.reports.job_runs import RunOutcome
+from incumbent.leadership.reports.job_runs import run_error
+from incumbent.leadership.reports.scheduled import RunOutcome
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
@@ -84,6 +85,7 @@ class _LeaderBeat(beat.Scheduler):
         self._unpredictable = frozenset[str]()  # tasks for which `_next_run` has logged a warning
         self._first_runs = dict[str, float]()  # for metrics: of the tasks not sent since the heap was built
         self._reserved: dict[str, bool] | None = None  # during a tick: whether to send each reserved task
+        self._send_error: str | None = None  # of the task in `apply_entry`, where Celery only logs it
         self._asleep = (0.0, 0.0)  # the Unix times between which the wrapped scheduler has nothing to do
         self._ticked_s = time.monotonic()
         self._own_delay_s = 0.0  # how much we have delayed the tasks that are now due
@@ -176,15 +178,20 @@ class _LeaderBeat(beat.Scheduler):
             if not isinstance(self, beat.PersistentScheduler):
                 self.sync()
             if self._leader.leads:  # saving may have outlasted the lease
+                self._send_error = None
                 super().apply_entry(entry, producer=producer)
-                self._leader.done(entry.name)
+                self._leader.done(entry.name, self._send_error)
 
     def apply_async(self, entry: Any, *args: Any, **options: Any) -> Any:
         try:
             result = super().apply_async(entry, *args, **options)
-        except beat.SchedulingError as error:
+        except Exception as error:
+            cause = error.__context__ if isinstance(error, beat.SchedulingError) else None
+            self._send_error = run_error(cause or error)
+            self._leader.done(entry.name, self._send_error)
+            self._leader.report.dispatched(entry.name, RunOutcome.FAILED)
             # The message may have arrived, so it is not sent again. Celery logs the error.
-            if isinstance(error.__context__, OperationalError | ConnectionError | TimeoutError):
+            if isinstance(cause, OperationalError | ConnectionError | TimeoutError):
                 self._broker.distrust()
                 self._leader.resign(f"sending {entry.name} to the broker failed")
             raise

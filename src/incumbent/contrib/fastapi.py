@@ -37,7 +37,7 @@ from incumbent.leadership.hosts.options import Healthy, SupervisionOptions
 from incumbent.leadership.reports.instruments import declare_election
 from incumbent.leadership.term import Term
 from incumbent.recipes import blocking
-from incumbent.recipes.schedule import Schedule, policy_of, ticks_of
+from incumbent.recipes.schedule import Schedule, check_on_error, policy_of, ticks_of
 from incumbent.recipes.ticks import Missed, Tick, Ticks
 from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
@@ -144,11 +144,12 @@ def schedule_lifespan(
     healthy: Healthy | None = None,
     progress_timeout: Duration | None = None,
     on_stuck: Literal["raise", "exit", "kill"] | None = None,
+    on_error: Literal["raise", "log"] = "raise",
 ) -> Lifespan:
     """Return a lifespan that awaits ``work(tick, term)`` on a schedule, on one worker at a time.
 
-    `url`, `ttl` and errors are handled as in `leader_lifespan`, so an exception from `work` is logged and the schedule
-    continues. The other arguments are those of `incumbent.recipes.Schedule`.
+    `url`, `ttl` and errors are handled as in `leader_lifespan`, so an exception from `work` is logged, and the worker
+    campaigns again. With ``on_error="log"``, it keeps its term instead. The other arguments are those of `incumbent.recipes.Schedule`.
 
     At shutdown no further run starts. Running jobs get 8 seconds in all to finish, and are then cancelled.
 
@@ -163,7 +164,7 @@ def schedule_lifespan(
 
     options: dict[str, Any] = {
         "at": ticks, "missed": missed, "on_time": on_time, "missed_within": missed_within, "missed_max": missed_max,
-        "at_least_once": at_least_once, "fenced": fenced, "ttl": own_ttl(ttl),
+        "at_least_once": at_least_once, "fenced": fenced, "ttl": own_ttl(ttl), "on_error": check_on_error(on_error),
     }  # fmt: skip
     options |= _checked_supervision(healthy=healthy, progress_timeout=progress_timeout, on_stuck=on_stuck)
 

@@ -34,7 +34,7 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, Cluster, connect, connection_of, portal_of
-from incumbent.leadership.campaign.shutdown import is_stopping, record_failed_job
+from incumbent.leadership.campaign.shutdown import is_stopping, record_end_of_job
 from incumbent.leadership.connect import checked_ttl, context_of, new_candidate
 from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.leadership.election import Election
@@ -131,7 +131,11 @@ class JobLeader:
         self._save_failures = 0
         self._catch_up_at = 0.0
         self.report = SchedulerReport(
-            election, lambda: self._record.last, self._running, self.running_elsewhere
+            election,
+            lambda: self._record.last,
+            lambda: self._record.errors,
+            self._running,
+            self.running_elsewhere,
         )
 
         self._step_lock = threading.RLock()
@@ -328,14 +332,14 @@ class JobLeader:
             for job in jobs:
                 self._record.undo(job)
 
-    def done(self, job: str, error: str | None = None) -> None:
+    def done(self, job: str, error: str | None = None, took: float | None = None) -> None:
         """Mark the job's last tick as finished, so that it is not reported as lost. Does not wait."""
-        if error is not None:
-            record_failed_job()
-        self._finished.append(partial(self._record.finish, job, error))
+        record_end_of_job(error)
+        self._finished.append(partial(self._record.finish, job, error, took))
 
-    def skipped(self, job: str, error: str) -> None:
-        """Report that the job could not start, although an earlier run may still be going. Does not wait."""
+    def set_error(self, job: str, error: str | None) -> None:
+        """Report the end of one run, or that it could not start, while another is still going. Does not wait."""
+        record_end_of_job(error)
         self._finished.append(partial(self._record.set_error, job, error))
 
     def _collect_finished(self) -> None:

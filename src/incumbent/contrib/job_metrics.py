@@ -9,25 +9,28 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
 from prometheus_client import Counter, Gauge
 
-from incumbent.leadership.reports.job_runs import OTHER_JOBS, RunOutcome
+from incumbent.leadership.reports.job_runs import OTHER_JOBS
+from incumbent.leadership.reports.scheduled import RunOutcome
 
 JOB_LABELS_MAX: Final = 100
 """So many jobs of an election have a label of their own."""
 LABEL_CHARS_MAX: Final = 200
 LEADER: Final = "leader"
 FORMER_LEADER: Final = "former_leader"
+COUNTED: Final = tuple(each for each in RunOutcome if each not in (RunOutcome.RUNNING, RunOutcome.UNKNOWN))
 
 
 class JobFamilies(NamedTuple):
     last_run: Gauge
     next_run: Gauge
     runs: Counter
+    failing: Gauge
 
 
 def job_families() -> JobFamilies:
@@ -44,6 +47,9 @@ def job_families() -> JobFamilies:
         ),
         runs=Counter(
             "incumbent_job_runs_total", "runs of a job, by outcome", [*labels, "outcome"], registry=None
+        ),
+        failing=gauge(
+            "incumbent_job_failing", "1 on the leader from a run that did not succeed until one does", labels
         ),
     )
 
@@ -72,6 +78,7 @@ class JobSeries:
         self._labels = dict[str, str]()  # by job
         self._last = dict[str, float]()  # these two are by label
         self._due = dict[str, float]()
+        self._failing = set[str]()  # labels
 
     def expect(self, due: Mapping[str, float]) -> None:
         if self._is_shared:
@@ -82,6 +89,14 @@ class JobSeries:
             earliest[label] = min(at, earliest.get(label, math.inf))
         if earliest != self._due:
             self._due = earliest
+            self.write()
+
+    def failing(self, jobs: Collection[str]) -> None:
+        if self._is_shared:
+            return
+        labels = set(map(self._label_of, jobs))
+        if labels != self._failing:
+            self._failing = labels
             self.write()
 
     def ran(self, job: str, at: float) -> None:
@@ -103,6 +118,11 @@ class JobSeries:
                     for role in (LEADER, FORMER_LEADER):
                         gauge = self._families.next_run.labels(self._election, label, role)
                         gauge.set(self._next_run(label, role))
+                    self._families.failing.labels(self._election, label).set(self._is_failing(label))
+
+    def _is_failing(self, label: str) -> float:
+        """A former leader would never hear of the success that ends the alert."""
+        return float(label in self._failing and self._leads() > 0)
 
     def _next_run(self, label: str, role: str) -> float:
         own_role = LEADER if self._leads() else FORMER_LEADER
@@ -124,9 +144,12 @@ class JobSeries:
         return self._labels[job]
 
     def _create_series(self, label: str) -> None:
-        for outcome in RunOutcome:  # Prometheus doesn't count the step from a missing series as an increase
+        for outcome in COUNTED:  # Prometheus doesn't count the step from a missing series as an increase
             self._families.runs.labels(self._election, label, outcome)
         if not (self._is_multiprocess or self._is_shared):
+            self._families.failing.labels(self._election, label).set_function(
+                partial(self._is_failing, label)
+            )
             for role in (LEADER, FORMER_LEADER):
                 gauge = self._families.next_run.labels(self._election, label, role)
                 gauge.set_function(partial(self._next_run, label, role))

@@ -1,4 +1,4 @@
-"""Works out for metrics when each job of APScheduler or Celery beat is next due."""
+"""Works out for metrics when each job of APScheduler or Celery beat is next due, and which ones fail."""
 
 from __future__ import annotations
 
@@ -9,15 +9,14 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from incumbent.contrib.tick_record import CELL, LastTick
-from incumbent.leadership.reports.job_runs import OTHER_JOBS, JobsReport, RunOutcome, recorded_jobs
+from incumbent.leadership.reports.job_runs import OTHER_JOBS, JobsReport, recorded_jobs
+from incumbent.leadership.reports.scheduled import MISFIRED, OVERLAP, RunOutcome
 from incumbent.leadership.reports.tracing import logged_failure
 
 REFRESH_S: Final = 1.0
 """How often a leader reports the next runs."""
 QUEUED_MAX: Final = 100_000
 """Reports that may wait for the leader's thread. After that, the oldest are dropped."""
-NOT_STARTED: Final = ("MaxInstancesReachedError", "EVENT_JOB_MISSED")
-"""With these errors, the record's last tick was not run."""
 
 Upcoming: TypeAlias = Callable[[dict[str, float]], dict[str, float]]
 """Corrects the recorded next runs with what the scheduler has in memory. Called on another thread."""
@@ -29,13 +28,14 @@ class SchedulerReport:
     The scheduler's thread only queues its reports, because a signal handler may interrupt it, and then wait for jobs
     that need the locks of the metrics.
 
-    `recorded` returns the record's entries. `running` and `running_elsewhere` are those of `JobLeader`.
+    `recorded` and `errors` return the record's entries. `running` and `running_elsewhere` are those of `JobLeader`.
     """
 
     def __init__(
         self,
         election: str,
         recorded: Callable[[], dict[str, LastTick]],
+        errors: Callable[[], dict[str, str]],
         running: Callable[[], Collection[str]],
         running_elsewhere: Callable[[str], int],
     ) -> None:
@@ -43,6 +43,7 @@ class SchedulerReport:
         self._election = election
         self._report = JobsReport(election)
         self._recorded = recorded
+        self._errors = errors
         self._running = running
         self._running_elsewhere = running_elsewhere
         self._due: Mapping[str, float] = {}  # as last reported
@@ -61,8 +62,7 @@ class SchedulerReport:
             return
         with logged_failure(self._election):
             for job in recorded_jobs(CELL, stored):
-                # Celery beat also records when a task was added, without a host.
-                has_run = job.host is not None and job.error not in NOT_STARTED
+                has_run = job.host is not None and job.error not in (MISFIRED, OVERLAP)
                 if has_run and job.last_run_ms is not None and job.next_run_ms is not None:
                     self._report.ran(job.name, job.last_run_ms / 1000)
 
@@ -104,6 +104,11 @@ class SchedulerReport:
             with logged_failure(self._election):
                 self._due = self._next_runs()
                 self._report.expect(self._due)
+                self._report.failing(self._failing_jobs())
+
+    def _failing_jobs(self) -> list[str]:
+        """A paused or removed job is not due. A long run that prevents the next one makes its job overdue instead."""
+        return [job for job, error in self._errors().copy().items() if job in self._due and error != OVERLAP]
 
     def _next_runs(self) -> dict[str, float]:
         passed = self._passed

@@ -8,7 +8,8 @@ The cell is a JSON object:
 - `writer`: a random id of the process that wrote the cell.
 - `hosts`, `by` and `next`, for listings: for each entry of `last`, the index in `hosts` of the candidate that
   began it, and when its next tick is due. Either may be null.
-- `errors`, for listings: the exception's type for each job whose last run failed or could not start.
+- `errors`, for listings: for each job whose last run is not known to have succeeded, its `ScheduledJob.error`.
+- `took`, for listings: for each entry of `last`, the seconds from the submission of its run to its end, or null.
 
 Version 0.2.0 reads the first two keys and drops the others when it writes, so those are optional.
 """
@@ -25,7 +26,8 @@ from typing import Final, NamedTuple
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import VersionConflict
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.reports.scheduled import SCHEDULER_CELL
+from incumbent.leadership.reports.scheduled import OVERLAP, SCHEDULER_CELL
+from incumbent.leadership.state.history import NOT_KNOWN
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
 
@@ -46,6 +48,7 @@ class LastTick(NamedTuple):
     schedule: str = ""
     host: str | None = None
     next: float | None = None
+    took: float | None = None
 
 
 class TickRecord:
@@ -57,7 +60,7 @@ class TickRecord:
         self._election = election
         self._scheduled = scheduled
         self._open = set[str]()
-        self._errors = dict[str, str]()
+        self.errors = dict[str, str]()
         self._previous = dict[str, LastTick | None]()  # what the latest `begin` replaced
         self._writer = secrets.token_hex(8)
         self._reported_full = False
@@ -83,16 +86,17 @@ class TickRecord:
             hosts = [
                 None if index is None else content["hosts"][index] for index in content.get("by", unknown)
             ]
-            details = zip(schedules, hosts, content.get("next", unknown), strict=True)
+            dues = content.get("next", unknown)
+            details = zip(schedules, hosts, dues, content.get("took", unknown), strict=True)
             self.last = {
                 job: LastTick(at, *detail)
                 for (job, at), detail in zip(content["last"].items(), details, strict=True)
             }
-            self._open, self._errors = set(content["open"]), content.get("errors", {})
+            self._open, self.errors = set(content["open"]), content.get("errors", {})
             self._previous.clear()
             running = ()  # the open ticks are another process's
         for job in sorted(self._open.difference(running)):
-            self.finish(job, self._errors.get(job))  # so that the next leader does not report it again
+            self.finish(job, NOT_KNOWN)  # so that the next leader does not report it again
             if elsewhere(job):
                 logger.warning(
                     "%s: the tick of %s at %s is still running on a former leader",
@@ -118,7 +122,9 @@ class TickRecord:
         before = self.last.get(job)
         if before is not None:
             tick = tick._replace(
-                host=before.host, next=before.next if before.schedule == tick.schedule else None
+                host=before.host,
+                next=before.next if before.schedule == tick.schedule else None,
+                took=before.took,
             )
         if before != tick:
             self.last[job] = tick
@@ -140,17 +146,22 @@ class TickRecord:
             self._open.discard(job)
             self.unsaved = True
 
-    def finish(self, job: str, error: str | None = None) -> None:
+    def finish(self, job: str, error: str | None = None, took: float | None = None) -> None:
         if job in self._open:
             self._open.remove(job)
+            self.unsaved = True
+        if job in self.last and took is not None:
+            self.last[job] = self.last[job]._replace(took=took)
             self.unsaved = True
         self.set_error(job, error)
 
     def set_error(self, job: str, error: str | None) -> None:
-        if job in self.last and error != self._errors.get(job):
-            self._errors.pop(job, None)
+        if error == OVERLAP and job in self.errors:
+            return  # it is no fault, so it must not hide one
+        if job in self.last and error != self.errors.get(job):
+            self.errors.pop(job, None)
             if error is not None:
-                self._errors[job] = error
+                self.errors[job] = error
             self.unsaved = True
 
     def dump(self, bytes_max: int) -> bytes:
@@ -179,7 +190,7 @@ class TickRecord:
             job = jobs.pop(0)
             del self.last[job]
             self._open.discard(job)
-            self._errors.pop(job, None)
+            self.errors.pop(job, None)
 
     def _report_full(self, bytes_max: int) -> None:
         if not self._reported_full:
@@ -203,8 +214,10 @@ class TickRecord:
             ticks, hosts = self.last.values(), dict[str, int]()
             content["by"] = [None if t.host is None else hosts.setdefault(t.host, len(hosts)) for t in ticks]
             content |= {"hosts": list(hosts), "next": [tick.next for tick in ticks]}
-            if self._errors:
-                content["errors"] = self._errors
+            if any(tick.took is not None for tick in ticks):
+                content["took"] = [tick.took for tick in ticks]
+            if self.errors:
+                content["errors"] = self.errors
         return json.dumps(content, separators=(",", ":")).encode()
 
 

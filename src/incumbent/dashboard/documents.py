@@ -14,8 +14,9 @@ from incumbent.dashboard.terms import term_of
 from incumbent.engines.api import Cell, Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_error
+from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_run
 from incumbent.leadership.reports.leader import Candidate, candidates_of
+from incumbent.leadership.reports.scheduled import RunOutcome, ScheduledJob
 from incumbent.leadership.reports.summary import (
     SUMMARY_CELLS,
     ElectionKind,
@@ -136,7 +137,7 @@ async def read_page(
         ],
         "terms": _terms(summary, records, unrecorded_end, values),
         "why": [statement.text for statement in why[:CANDIDATES_SHOWN_MAX]],
-        "jobs": [asdict(job) | {"failure": job.error and describe_error(job.error)} for job in summary.jobs],
+        "jobs": [_job(job) for job in summary.jobs],
         **system.data,
     }
     words = "\n".join((name, summary.kind, *summary.candidates[:CANDIDATES_SHOWN_MAX])).casefold()
@@ -222,6 +223,13 @@ def _candidate(one: Candidate, order: int, control: Control, *, has_leader: bool
         "drained_as": next((name for name in (host, one.candidate) if name in control.drained), None),
         "facts": [fact[:VALUE_CHARS_MAX] for fact in facts if fact],
     }
+
+
+def _job(job: ScheduledJob) -> dict[str, Any]:
+    data = asdict(job) | {"failure": job.error and describe_run(job), "description": describe_run(job)}
+    if job.outcome == RunOutcome.RUNNING:
+        data["duration_ms"] = None  # it would change the page at every read; the browser shows the run's age
+    return data
 
 
 def _terms(

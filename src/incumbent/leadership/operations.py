@@ -30,8 +30,8 @@ from incumbent.leadership.reports.leader import (
     find_leader,
     leader_of,
 )
-from incumbent.leadership.reports.scheduled import RUN_CELLS
-from incumbent.leadership.reports.summary import explain_election
+from incumbent.leadership.reports.scheduled import RUN_CELLS, ScheduledJob
+from incumbent.leadership.reports.summary import explain_election, jobs_of
 from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.leadership.state.cells import change_control
 from incumbent.leadership.state.control import (
@@ -96,15 +96,25 @@ class Operations:
     async def why(self) -> tuple[Statement, ...]:
         """Explain why there is no leader, or why this candidate leads. The most important statement is first."""
         state = await self._look_without_dead()
-        cells = await asyncio.gather(
-            *(self._context.engine.read_cell(self.election, cell) for cell in RUN_CELLS)
-        )
-        runs = {
-            name: cell.value for name, cell in zip(RUN_CELLS, cells, strict=True) if cell.value is not None
-        }
+        runs = await self._read_runs()
         now_ms = self._context.environment.wall_ms()
         records = as_told(state.records, now_ms)
         return explain_election(self.election, state.roster, state.control, records, runs, now_ms)
+
+    async def jobs(self) -> tuple[ScheduledJob, ...]:
+        """Return the last run of each job that this election schedules, with its outcome."""
+        state = await self._look_without_dead()
+        runs = await self._read_runs()
+        now_ms = self._context.environment.wall_ms()
+        return jobs_of(state.roster, as_told(state.records, now_ms), runs, now_ms)
+
+    async def _read_runs(self) -> dict[str, bytes]:
+        cells = await asyncio.gather(
+            *(self._context.engine.read_cell(self.election, cell) for cell in RUN_CELLS)
+        )
+        return {
+            name: cell.value for name, cell in zip(RUN_CELLS, cells, strict=True) if cell.value is not None
+        }
 
     # --- settings that stay until they are lifted -------------------------------------------------------------------
 

@@ -26,12 +26,13 @@ from incumbent.leadership import connect as asynchronous
 from incumbent.leadership.blocking.blocking import Cluster, connection_of, reject_async
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.blocking.shared_campaign import SharedCampaign
+from incumbent.leadership.campaign.work import WorkFinished
 from incumbent.leadership.election import Contender, run_campaigns
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting, Unknown
-from incumbent.leadership.term import Term
+from incumbent.leadership.term import Term, was_told
 from incumbent.recipes import leader_value, lock, membership, ring, schedule, semaphore, sequence
 from incumbent.recipes.membership import News, Peer
 from incumbent.recipes.ticks import Mark, Missed, Tick, Ticks
@@ -153,6 +154,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         healthy: Healthy | None = None,
         progress_timeout: Duration | None = None,
         on_stuck: Literal["raise", "exit", "kill"] | None = None,
+        on_error: Literal["raise", "log"] = "raise",
     ) -> None:
         make = partial(
             schedule.Schedule,
@@ -173,6 +175,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
             healthy=healthy,
             progress_timeout=progress_timeout,
             on_stuck=on_stuck,
+            on_error=on_error,
         )
         super().__init__(cluster, make, marks_thread=True, has_callbacks=healthy is not None)
         self.name = name
@@ -180,14 +183,16 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
     def run(self, work: Work) -> None:
         """Campaign and, while leading, call ``work(tick, term)`` in this thread for each tick in turn.
 
-        `work` must call ``term.check()``. Any exception from it ends the run, except `LeadershipLost` after
-        the term has ended. Closing the cluster object from another thread also ends the run.
+        `work` must call ``term.check()``. By default, any exception from it ends the run, except `LeadershipLost`
+        after the term has ended. Closing the cluster object from another thread also ends the run.
         """
         reject_async(work)
 
         def marked(tick: Tick, term: Term) -> None:
             with term.in_this_thread():  # so that ``on_stuck="raise"`` reaches it
                 callbacks.call("work", work, tick, term)
+            if not was_told(term):
+                raise WorkFinished(None)  # unlike a result, an exception outranks a pending cancellation
 
         async def run(inner: schedule.Schedule, here: CallingThread) -> None:
             async def work_there(tick: Tick, term: Term) -> None:

@@ -14,10 +14,12 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, closing, nullcontext, suppress
 from datetime import UTC, datetime, tzinfo
 from functools import partial
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal, NoReturn, TypeAlias, TypeVar
+
+import msgspec
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
@@ -25,19 +27,20 @@ from incumbent.errors import (
     IncarnationChanged,
     IncumbentError,
     InvalidInput,
-    LeadershipLost,
     MemberGone,
     NotFirst,
     VersionConflict,
 )
-from incumbent.leadership.campaign.shutdown import record_cut_off_job
-from incumbent.leadership.campaign.work import CancellationWatch, LeaderWork
+from incumbent.leadership.campaign.work import CancellationWatch, LeaderWork, WorkFinished
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.hosts.body import BlockFailed, error_of
 from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.reports.job_runs import ScheduleReport
-from incumbent.leadership.reports.scheduled import SCHEDULE_CELL
-from incumbent.leadership.term import Term, between_runs
+from incumbent.leadership.reports.scheduled import CANCELLED, OUTCOME_CELL, SCHEDULE_CELL, Run
+from incumbent.leadership.term import Term, between_runs, body_of, was_told
 from incumbent.recipes.cron import cron_ticks
+from incumbent.recipes.run_log import RunLog
+from incumbent.recipes.schedule_task import ScheduleTask
 from incumbent.recipes.ticks import (
     Mark,
     Missed,
@@ -70,8 +73,12 @@ SKIPPED_COUNT_MAX: Final = 1000
 """A warning counts at most this many skipped ticks."""
 OVERRUN_S_MIN: Final = 60.0
 """Work that delays the next tick is reported while it runs, but not before it has taken this long."""
+REPEAT_S_MIN: Final = 1.0
+REPEAT_S_MAX: Final = 60.0
+"""With `at_least_once` and ``on_error="log"``, the pause before a failed run is repeated doubles up to this."""
 
 Work: TypeAlias = Callable[[Tick, Term], Awaitable[object]]
+OnError: TypeAlias = Literal["raise", "log"]
 IsStopping: TypeAlias = Callable[[], bool]
 
 
@@ -114,6 +121,9 @@ class Schedule:
         progress_timeout: End the term if a run takes this long without calling ``term.beat()``. The wait for the
             next run doesn't count.
         on_stuck: What to do if a run continues after its term has ended, as for `incumbent.Cluster.election`.
+        on_error: With ``"log"``, an exception from the work is logged and recorded, and the schedule continues. With
+            `at_least_once`, that run is then repeated after a growing pause, for as long as `missed` allows. Async work
+            then runs in a task of the schedule's own.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -141,8 +151,10 @@ class Schedule:
         healthy: Healthy | None = None,
         progress_timeout: Duration | None = None,
         on_stuck: Literal["raise", "exit", "kill"] | None = None,
+        on_error: Literal["raise", "log"] = "raise",
     ) -> None:
         self.name = name
+        self._logs_errors = check_on_error(on_error) == "log"
         self._ticks = ticks_of(every, at, cron, timezone)
         self._policy = policy_of(missed, on_time, missed_within, missed_max)
         self._reported = -math.inf  # skipped ticks up to this time have been logged
@@ -169,19 +181,26 @@ class Schedule:
         A new schedule starts with the first tick after its first leader is elected. `work` is cancelled
         before the lease can expire. In a handover, it first gets `drain_s` to finish.
 
-        An exception from `work` ends the run and propagates, so catch any that shouldn't stop the schedule.
+        An exception from `work` ends the run and propagates, unless the schedule has ``on_error="log"``.
         The failed tick stays recorded, unless `at_least_once` is set.
         """
+        if not self._logs_errors:
+            await self._campaign(work)
+        own_task = ScheduleTask()
 
-        async def cancellable(tick: Tick, term: Term) -> None:
-            cancellation = CancellationWatch()
-            await callbacks.call_async("work", work, tick, term)
-            if cancellation.is_requested:  # the work has caught it, but the schedule must stop too
-                raise asyncio.CancelledError
+        async def isolated(tick: Tick, term: Term) -> None:
+            try:
+                await callbacks.call_async("work", work, tick, term)
+            finally:
+                own_task.forget_stray_cancellations(term)
 
+        await own_task.run(partial(self._campaign, isolated), self._election.name)
+
+    async def _campaign(self, work: Work) -> NoReturn:
         async def lead(term: Term) -> None:
-            while not term.handover_requested:
-                await self._step(term, cancellable)
+            with closing(RunLog(self._context, term, self._wall, self._report)) as runs:
+                while not term.handover_requested:
+                    await self._step(term, work, runs)
 
         with self._report:
             while True:  # after a handover, campaign again
@@ -200,15 +219,17 @@ class Schedule:
         cell = await self._context.engine.read_cell(self._election.name, CELL)
         return None if cell.value is None else decode(cell.value)
 
-    async def _step(self, term: Term, work: Work) -> None:
+    async def _step(self, term: Term, work: Work, runs: RunLog) -> None:
         """Do the ticks of one term, until another process writes the record."""
         with between_runs(term):
             cell = await self._read()
             if cell.value is None:
-                if await self._write(term, cell.version, self._record(term, self._wall(), ran=False)) is None:
+                if await self._write(term, cell.version, self._record(term, self._wall(), None)) is None:
                     await sleep(RETRY_S)
                 return
+            await runs.resume(cell.value, partial(self._read, OUTCOME_CELL))
         last = decode(cell.value).at
+        repeat_s = REPEAT_S_MIN
         self._report.resume(cell.value, last)
         if (ahead_s := last - self._wall()) > SKEW_S_MAX:
             logger.warning(
@@ -225,37 +246,52 @@ class Schedule:
             if tick is None:
                 following = next_after(self._ticks, max(last, now))
                 self._report.waiting(following)
-                left_s = following - now
-                with between_runs(term), suppress(TimeoutError):
-                    async with asyncio.timeout(min(max(left_s, LOOK_S_MIN), LOOK_S_MAX)):
-                        await term.wait_handover()
+                runs.note_skipped(partial(next_after, self._ticks), last, now)
+                runs.save(following - now)
+                await _wait(term, min(following - now, LOOK_S_MAX))
                 continue
             async with self._around_tick() as is_stopping:
-                recorded = await self._record_and_run(work, tick, term, cell, is_stopping)
+                recorded = await self._record_and_run(work, tick, term, cell, is_stopping, runs)
             if recorded is None:
                 with between_runs(term):
                     await sleep(RETRY_S)
                 return
+            if recorded is cell:
+                runs.save()
+                now = self._wall()
+                await _wait(term, min(repeat_s, next_after(self._ticks, now) - now))
+                repeat_s = min(2 * repeat_s, REPEAT_S_MAX)
+                continue
             last = tick.at
             cell = recorded
+            repeat_s = REPEAT_S_MIN
 
     async def _record_and_run(
-        self, work: Work, tick: Tick, term: Term, before: Cell, is_stopping: IsStopping
+        self, work: Work, tick: Tick, term: Term, before: Cell, is_stopping: IsStopping, runs: RunLog
     ) -> Cell | None:
-        """Return the new record, or None if it was not written."""
+        """Return the new record, None if it was not written, or `before` if the run has failed and stays due."""
+        run = runs.new(tick.at)
         if self._at_least_once:
-            await self._run_tick(work, tick, term)
+            term.check()
+            runs.began(run, is_saved=False)
+            runs.save(next_after(self._ticks, tick.at) - tick.at)
+            if not await self._run_tick(work, tick, term, runs):
+                return before
             with between_runs(term):
-                return await self._write(term, before.version, self._record(term, tick.at))
+                recorded = await self._write(term, before.version, self._record(term, tick.at, runs.last))
+            if recorded is not None:
+                runs.on_checkpoint()
+            return recorded
         # Jobs that share an event loop are often due together, so another one may hang it during this write.
         with between_runs(term, undo=partial(self._restore, term, before, None)):
-            recorded = await self._write(term, before.version, self._record(term, tick.at))
+            recorded = await self._write(term, before.version, self._record(term, tick.at, run))
             # After a slow write, the run might not have time to finish.
             if recorded is not None and (term.handover_requested or is_stopping()):
                 await self._restore(term, before, recorded.version)
                 recorded = None
         if recorded is not None:
-            await self._run_tick(work, tick, term)
+            runs.began(run, is_saved=True)
+            await self._run_tick(work, tick, term, runs)
         return recorded
 
     async def _restore(self, term: Term, before: Cell, version: int | None) -> None:
@@ -269,33 +305,79 @@ class Schedule:
         except IncumbentError as error:
             logger.warning("schedule %s: a run may be recorded although it never began: %s", self.name, error)
 
-    async def _run_tick(self, work: Work, tick: Tick, term: Term) -> None:
-        overdue_s = next_after(self._ticks, tick.at) + self._policy.on_time - self._wall()
-        overrun = None
-        if overdue_s < math.inf:
-            overrun = asyncio.get_running_loop().call_later(
-                max(overdue_s, OVERRUN_S_MIN),
-                logger.warning,
-                "schedule %s: the run for %s is still going, and later runs can't start until it ends",
-                self.name,
-                _shown(tick.at),
-            )
+    async def _run_tick(self, work: Work, tick: Tick, term: Term, runs: RunLog) -> bool:
+        """Return False if the work has raised an exception that is only logged."""
+        cancellation = CancellationWatch()
+        overrun = self._warn_if_overrunning(tick)
         try:
             term.check()
-            await self._report.run(tick.at, work(tick, term))
-        except (asyncio.CancelledError, LeadershipLost):
-            record_cut_off_job()
-            logger.warning(
-                "schedule %s: the run for %s was interrupted (%s) and may be incomplete; %s",
-                self.name,
-                _shown(tick.at),
-                term.reason or "cancelled",
-                "it counts as missed" if self._at_least_once else "it is not repeated",
-            )
-            raise
+            self._report.began(tick.at)
+            await callbacks.call_async("work", work, tick, term)
+        except WorkFinished:
+            runs.ended(None)
+        except BaseException as error:
+            if not self._on_exception(error, tick, term, runs, is_cancelled=cancellation.is_requested):
+                raise
+            if cancellation.is_requested:
+                raise asyncio.CancelledError from None
+            return False
+        else:
+            if cancellation.is_requested or was_told(term):
+                runs.ended(_reason_of(term))
+                self._report_interrupted(tick, term)
+            else:
+                runs.ended(None)
         finally:
             if overrun is not None:
                 overrun.cancel()
+        if cancellation.is_requested:  # the work has caught or missed it, but the schedule must stop too
+            raise asyncio.CancelledError
+        self._report.returned(tick.at)
+        return True
+
+    def _on_exception(
+        self, raised: BaseException, tick: Tick, term: Term, runs: RunLog, *, is_cancelled: bool
+    ) -> bool:
+        """Record the run's end, and return whether the exception has been dealt with."""
+        error = raised
+        if isinstance(raised, BlockFailed) and raised.__cause__ is not None:
+            error = raised.__cause__
+        is_ordinary = isinstance(error, Exception | asyncio.CancelledError)  # unlike SystemExit and Ctrl-C
+        is_stopped = is_cancelled or body_of(term).term_state.reason is not None
+        failure = error_of(error)
+        if failure is None and is_ordinary and not is_stopped:
+            failure = type(error).__name__  # it has awaited a cancelled task, or lost a lock of its own
+        runs.ended(failure or _reason_of(term))
+        is_logged = self._logs_errors and is_ordinary
+        if is_logged and failure is not None:
+            logger.error("schedule %s: the run for %s failed", self.name, _shown(tick.at), exc_info=error)
+            return True
+        if is_ordinary and error_of(error) is None:
+            self._report_interrupted(tick, term)
+        return is_logged and isinstance(
+            raised, ExceptionGroup | BlockFailed
+        )  # `run` wouldn't recognize its loss
+
+    def _warn_if_overrunning(self, tick: Tick) -> asyncio.TimerHandle | None:
+        overdue_s = next_after(self._ticks, tick.at) + self._policy.on_time - self._wall()
+        if overdue_s == math.inf:
+            return None
+        return asyncio.get_running_loop().call_later(
+            max(overdue_s, OVERRUN_S_MIN),
+            logger.warning,
+            "schedule %s: the run for %s is still going, and later runs can't start until it ends",
+            self.name,
+            _shown(tick.at),
+        )
+
+    def _report_interrupted(self, tick: Tick, term: Term) -> None:
+        logger.warning(
+            "schedule %s: the run for %s was interrupted (%s) and may be incomplete; %s",
+            self.name,
+            _shown(tick.at),
+            term.reason or CANCELLED,
+            "it counts as missed" if self._at_least_once else "it is not repeated",
+        )
 
     def _report_skipped(self, last: float, before: float) -> None:
         """Log the ticks between these two times, once."""
@@ -316,13 +398,18 @@ class Schedule:
     def _ask(self, act: Callable[[], Awaitable[T]]) -> Awaitable[T]:
         return self._context.ask(act)
 
-    async def _read(self) -> Cell:
-        return await self._ask(lambda: self._context.engine.read_cell(self._election.name, CELL))
+    async def _read(self, cell: str = CELL) -> Cell:
+        return await self._ask(lambda: self._context.engine.read_cell(self._election.name, cell))
 
-    def _record(self, term: Term, at: float, *, ran: bool = True) -> bytes:
+    def _record(self, term: Term, at: float, run: Run | None) -> bytes:
+        """The first record has no run."""
         following = self._ticks(at)
         return encode(
-            Mark(at, term.token), by=term.candidate, ran=ran, next=following if following < math.inf else None
+            Mark(at, term.token),
+            by=term.candidate,
+            ran=run is not None,
+            next=following if following < math.inf else None,
+            run=msgspec.to_builtins(run),
         )
 
     async def _write(self, term: Term, version: int | None, value: bytes | None) -> Cell | None:
@@ -341,6 +428,17 @@ class Schedule:
             logger.info("schedule %s: no longer the leader: %r", self.name, error)
             return None
         return cell
+
+
+async def _wait(term: Term, seconds: float) -> None:
+    """A handover ends the wait early."""
+    with between_runs(term), suppress(TimeoutError):
+        async with asyncio.timeout(max(seconds, LOOK_S_MIN)):
+            await term.wait_handover()
+
+
+def _reason_of(term: Term) -> str:
+    return str(body_of(term).term_state.reason or CANCELLED)
 
 
 def _never_stopping() -> AbstractAsyncContextManager[IsStopping]:
@@ -366,6 +464,13 @@ def ticks_of(
     if not callable(at):
         raise InvalidInput("at", f"{at!r} is not a function", 'for a time of day use cron="0 3 * * *"')
     return lambda after: callbacks.call("at", at, after)
+
+
+def check_on_error(on_error: OnError) -> OnError:
+    """Raises InvalidInput."""
+    if on_error not in ("raise", "log"):
+        raise InvalidInput("on_error", f"is {on_error!r}", 'use "raise" or "log"')
+    return on_error
 
 
 def policy_of(missed: Missed | str, on_time: Duration, missed_within: Duration, missed_max: int) -> Policy:

@@ -403,7 +403,10 @@ class Supervisor:
         """Tell the history whether COMMAND finished, failed or was stopped."""
         was_stopped = not self._ready or time.monotonic() < self._no_restart_until or self._interrupted
         # Stopping a service is normal, but a stopped job has lost its period's run.
-        has_failed = code != 0 and not self._skipped and (self._once_per is not None or not was_stopped)
+        if self._once_per is None:
+            has_failed = code != 0 and not self._skipped and not was_stopped
+        else:
+            has_failed = (code != 0 or was_stopped) and not self._skipped
         body_of(term).set_outcome(
             _exit_error(code) if has_failed else None, finished=code == 0 and not was_stopped
         )

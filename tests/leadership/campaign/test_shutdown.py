@@ -371,6 +371,7 @@ EXIT_CODES = {
     "one-off run that returns": (0, "client.election('e', one_off=True).run(until_handover)"),
     "block of a service": (0, "hold(client.election('e').campaign())"),
     "run that loses its term": (143, "client.schedule('a', **OPTIONS).run(loses_term)"),
+    "failure that is only logged": (1, FAILS + "client.schedule('a', on_error='log', **OPTIONS).run(job)"),
     "failure with exit_with_term": (1, FAILS + "client.election('e').run(job, exit_with_term=True)"),
     "APScheduler job that fails": (1, "scheduler(fails_in_a_pool)"),
 }

@@ -129,8 +129,8 @@ HUNG_WORKERS = (
     ),
     mutant(
         "a stop reports success for a run that lost its term",
-        "recipes/schedule",
-        "            record_cut_off_job()\n",
+        "recipes/run_log",
+        "        record_end_of_job(error)\n",
         "",
         f"{SHUTDOWN}test_the_exit_code_is_0_only_if_no_work_was_lost[run that loses its term]",
     ),

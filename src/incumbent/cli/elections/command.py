@@ -6,6 +6,7 @@ import argparse
 import asyncio
 import getpass
 import json
+import shlex
 import socket
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -32,8 +33,15 @@ from incumbent.errors import (
 )
 from incumbent.leadership.connect import Cluster, connect, context_of
 from incumbent.leadership.election import Election
-from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_end
+from incumbent.leadership.reports.explanation import (
+    Statement,
+    StatementCode,
+    describe_duration,
+    describe_end,
+    describe_run,
+)
 from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Leader, Sighting
+from incumbent.leadership.reports.scheduled import MISSED, RunOutcome, ScheduledJob
 from incumbent.leadership.reports.summary import FAILURES
 from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.leadership.state.control import Control, drained_names
@@ -99,8 +107,11 @@ async def _status(election: Election, said: argparse.Namespace) -> CommandOutput
     who = list(map(_line, present.candidates)) or ["There are no candidates."]
     problems = [one for one in await election.operations.why() if one.code in PROBLEMS]
     data["problems"] = [one._asdict() for one in problems]
+    jobs = await election.operations.jobs()
+    data["jobs"] = list(map(asdict, jobs))
     recipe = await recipe_status(election)
-    lines = [*leader.lines, *(one.text for one in problems), *_said(present.control), *who, *recipe.lines]
+    lines = [*leader.lines, *(one.text for one in problems), *_said(present.control), *who]
+    lines += [*map(job_line, jobs), *recipe.lines]
     if said.values:
         values = await read_values(election._context, election.name)  # noqa: SLF001
         data["values"] = {name: value.decode(errors="replace") for name, value in values.items()}
@@ -143,7 +154,23 @@ async def _why(election: Election, said: argparse.Namespace) -> CommandOutput:
         s.code in (StatementCode.LEADS, StatementCode.STARTING, StatementCode.IDLE) for s in statements
     ):
         statements = (*statements, *await engine_faults(find_url(said.url)))
-    return _statements((*statements, *recipe_problems(await recipe_status(election))))
+    output = _statements((*statements, *recipe_problems(await recipe_status(election))))
+    output.data["jobs"] = list(map(asdict, await election.operations.jobs()))
+    return output
+
+
+def job_line(job: ScheduledJob) -> str:
+    last = "no run yet" if job.last_run_ms is None else f"last run {format_time(job.last_run_ms)}"
+    host = f" on {job.host}" if job.host else ""
+    how = describe_run(job)
+    if job.outcome == RunOutcome.RUNNING and job.duration_ms is not None:
+        how = f"began {describe_duration(job.duration_ms)} ago and {how}"
+    due = "overdue since" if job.overdue else "next run"
+    following = "" if job.next_run_ms is None else f", {due} {format_time(job.next_run_ms)}"
+    if job.outcome == RunOutcome.SKIPPED and job.error == MISSED:
+        how = ""
+        following = f", the run for {format_time(job.next_run_ms or 0)} was skipped"
+    return f"{job.name + ': ' if job.name else ''}{last}{host}{how and ' '}{how}{following}"
 
 
 def recipe_problems(status: RecipeStatus) -> list[Statement]:
@@ -181,6 +208,11 @@ async def _pause(election: Election, said: argparse.Namespace) -> CommandOutput:
         if outcome.ok and not await election.candidates():  # valid before a deployment, but may be a typo
             advice = "if the name is wrong, run `incumbent resume` for it"
             print(one_line(f"incumbent: {said.election} has no candidates; {advice}"), file=sys.stderr)
+        elif outcome.ok and await election.leader() and await election.operations.jobs():
+            advice = f"to stop them, run `incumbent resign URL {shlex.quote(said.election)}`"
+            print(
+                one_line(f"incumbent: the current leader keeps running its jobs; {advice}"), file=sys.stderr
+            )
     return _outcome(outcome)
 
 

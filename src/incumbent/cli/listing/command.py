@@ -14,16 +14,16 @@ from typing import Any, Final
 
 import msgspec
 
-from incumbent.cli.elections.command import format_time, open_engine, recipe_problems
+from incumbent.cli.elections.command import format_time, job_line, open_engine, recipe_problems
 from incumbent.cli.elections.recipes import recipe_status
 from incumbent.cli.options import find_url
 from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.pruning import KeptFor, PruneOptions, prune
-from incumbent.leadership.reports.explanation import StatementCode, describe_error
+from incumbent.leadership.reports.explanation import StatementCode
 from incumbent.leadership.reports.listing import answered
-from incumbent.leadership.reports.scheduled import ScheduledJob
+from incumbent.leadership.reports.scheduled import RunOutcome
 from incumbent.leadership.reports.summary import ElectionKind, ElectionSummary
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import TRANSIENT
@@ -58,18 +58,21 @@ async def _list(url: str, arguments: argparse.Namespace) -> None:
         shown = None
         while True:
             try:
-                text = _rendered(await _summaries(cluster, arguments.prefix), as_json=arguments.json)
+                summaries = await _summaries(cluster, arguments.prefix)
+                text = _rendered(summaries, as_json=arguments.json)
+                state = _rendered(list(map(_without_running_times, summaries)), as_json=arguments.json)
             except TRANSIENT as error:
                 if not arguments.watch:
                     raise
                 # Replaces the table, so that old data does not look current.
                 problem = one_line(f"the engine does not respond: {in_words(error)}")
                 text = json.dumps({"elections": None, "error": problem}) if arguments.json else problem
-            if text != shown:
+                state = text
+            if state != shown:
                 redraw = arguments.watch and not arguments.json
                 before = CLEAR_SCREEN if redraw and sys.stdout.isatty() else "\n" if redraw and shown else ""
                 print(before + text, flush=True)
-                shown = text
+                shown = state
             if not arguments.watch:
                 return
             await sleep(interval_s)
@@ -83,6 +86,14 @@ async def _summaries(cluster: Cluster, prefix: str) -> list[ElectionSummary]:
             status = await answered(recipe_status(cluster.election(one.name)))
             summaries[index] = replace(one, problem=next(iter(recipe_problems(status)), None))
     return summaries
+
+
+def _without_running_times(summary: ElectionSummary) -> ElectionSummary:
+    """That a run has become a little older is no change for `--watch`."""
+    jobs = (
+        replace(job, duration_ms=None) if job.outcome == RunOutcome.RUNNING else job for job in summary.jobs
+    )
+    return replace(summary, jobs=tuple(jobs))
 
 
 def _rendered(summaries: Sequence[ElectionSummary], *, as_json: bool) -> str:
@@ -104,7 +115,7 @@ def _table(summaries: Sequence[ElectionSummary]) -> Iterator[str]:
     widths = [min(COLUMN_WIDTH_MAX, max(map(len, column))) for column in zip(*rows, strict=True)]
     for row, jobs in zip(rows, [(), *(one.jobs for one in summaries)], strict=True):
         yield "  ".join(map(str.ljust, row, widths)).rstrip()
-        yield from (one_line(f"  {_job(job)}") for job in jobs)
+        yield from (one_line(f"  {job_line(job)}") for job in jobs)
 
 
 def _row(one: ElectionSummary) -> tuple[str, ...]:
@@ -120,19 +131,11 @@ def _row(one: ElectionSummary) -> tuple[str, ...]:
 
 
 def _state(one: ElectionSummary) -> str:
+    paused = "paused, but the leader still runs jobs" if one.leader and one.jobs else "paused"
     if one.problem is None:
-        return "paused" if one.paused else "ok" if one.candidates else "idle"
+        return paused if one.paused else "ok" if one.candidates else "idle"
     is_also_paused = one.paused and one.problem.code is not StatementCode.PAUSED
-    return f"paused; {one.problem.text}" if is_also_paused else one.problem.text
-
-
-def _job(job: ScheduledJob) -> str:
-    last = "no run yet" if job.last_run_ms is None else f"last run {format_time(job.last_run_ms)}"
-    host = f" on {job.host}" if job.host else ""
-    due = "overdue since" if job.overdue else "next run"
-    following = "" if job.next_run_ms is None else f", {due} {format_time(job.next_run_ms)}"
-    error = f" {describe_error(job.error)}" if job.error else ""
-    return f"{job.name + ': ' if job.name else ''}{last}{host}{error}{following}"
+    return f"{paused}; {one.problem.text}" if is_also_paused else one.problem.text
 
 
 def prune_command(arguments: argparse.Namespace) -> int:

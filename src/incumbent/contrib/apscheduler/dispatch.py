@@ -24,7 +24,6 @@ from typing import Any, Final, NamedTuple
 from apscheduler.events import (
     EVENT_JOB_ERROR,
     EVENT_JOB_MAX_INSTANCES,
-    EVENT_JOB_MISSED,
     EVENT_JOB_SUBMITTED,
     JobSubmissionEvent,
 )
@@ -38,6 +37,7 @@ from apscheduler.util import check_callable_args
 from incumbent.client import DEFAULT_TTL, Client
 from incumbent.contrib.apscheduler import forks
 from incumbent.contrib.apscheduler.job_ids import describe_arguments, has_default_id
+from incumbent.contrib.apscheduler.run_ends import SubmittedRuns, error_in
 from incumbent.contrib.apscheduler.stored_jobs import UnloadableJob, copy_job, keep_unloadable_jobs
 from incumbent.contrib.apscheduler.triggers import DateRanges, describe, is_one_off, run_after
 from incumbent.contrib.job_leader import Deployed, JobLeader
@@ -46,6 +46,7 @@ from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, LeadershipLost
 from incumbent.leadership.hosts.body import error_of
 from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.scheduled import OVERLAP
 from incumbent.leadership.term import Term
 from incumbent.system import callbacks, native
 from incumbent.system.unmocked import daemon_thread
@@ -133,6 +134,7 @@ class DispatchingScheduler(BaseScheduler):
         self._overrides = dict[str, Override]()
         self._schedules = dict[str, tuple[Any, str]]()  # trigger and description of each job in memory
         self._running_keys = dict[str, str]()  # by job id, where the key in the record differs from it
+        self._submitted = SubmittedRuns()
         self._ranges = DateRanges()
         self._declared = dict[tuple[str, str], Any]()  # by store and id: the stored jobs that `start` wrote
         self._version = ""
@@ -212,6 +214,7 @@ class DispatchingScheduler(BaseScheduler):
         """Become a standby in a child process, which has none of the parent's threads."""
         self._leader, self._event = self._new_leader(), threading.Event()
         self._running_keys.clear()
+        self._submitted = SubmittedRuns()
         if not campaign or self._ended_by:
             self._campaign = None
         if self._campaign is not None:
@@ -242,7 +245,13 @@ class DispatchingScheduler(BaseScheduler):
             except InvalidInput as error:
                 logger.exception("the job %s failed", job_id)
                 event.code, event.exception, event.retval, event.traceback = EVENT_JOB_ERROR, error, None, ""
-        self._leader.done(self._running_keys.pop(job_id, job_id), _error_in(args[0] if args else None))
+        result = args[0] if args else None
+        key = self._running_keys.pop(job_id, job_id)
+        took_s = self._submitted.end(key, result)
+        if self._submitted.has_any(key):
+            self._leader.set_error(key, error_in(result))
+        else:
+            self._leader.done(key, error_in(result), took_s)
         report(job_id, *args, **kwargs)
 
     def _on_elected(self) -> None:
@@ -523,10 +532,11 @@ class DispatchingScheduler(BaseScheduler):
         if due.key != job.id:
             self._running_keys[job.id] = due.key
         try:
-            self._executors[job.executor].submit_job(self._for_executor(job, due), due.new_times)
-        except MaxInstancesReachedError as error:
+            with self._submitted.adding(due.key, due.new_times[-1]):
+                self._executors[job.executor].submit_job(self._for_executor(job, due), due.new_times)
+        except MaxInstancesReachedError:
             runs_here = self._executors[job.executor]._instances.get(job.id)
-            (self._leader.skipped if runs_here else self._leader.done)(due.key, type(error).__name__)
+            (self._leader.set_error if runs_here else self._leader.done)(due.key, OVERLAP)
             self._logger.warning(
                 'Execution of job "%s" skipped: maximum number of running instances reached (%d)',
                 job,
@@ -574,15 +584,6 @@ def _has_closed_loop(executor: Any) -> bool:
     """Such an executor's coroutines never finish, and it keeps counting them."""
     loop = getattr(executor, "_eventloop", None)
     return loop is not None and loop.is_closed()
-
-
-def _error_in(result: Any) -> str | None:
-    """`result` is the executor's own exception, or the events of the job's runs."""
-    if not isinstance(result, list):
-        return error_of(result)
-    if not result:
-        return None
-    return "EVENT_JOB_MISSED" if result[-1].code == EVENT_JOB_MISSED else error_of(result[-1].exception)
 
 
 def _next_run(due: _Due, now: datetime) -> float | None:

@@ -18,8 +18,10 @@ from apscheduler.events import (
 from apscheduler.schedulers.base import STATE_RUNNING
 
 from incumbent.contrib.apscheduler.dispatch import DispatchingScheduler, is_shared
+from incumbent.contrib.apscheduler.run_ends import job_error
 from incumbent.contrib.apscheduler.triggers import is_one_off
-from incumbent.leadership.reports.job_runs import OTHER_JOBS, RunOutcome, outcome_of
+from incumbent.leadership.reports.job_runs import OTHER_JOBS
+from incumbent.leadership.reports.scheduled import RunOutcome, outcome_of
 
 
 class ReportingScheduler(DispatchingScheduler):
@@ -31,7 +33,7 @@ class ReportingScheduler(DispatchingScheduler):
 
     def _on_finished(self, report: Callable[..., None], job_id: str, *args: Any, **kwargs: object) -> None:
         if args and isinstance(args[0], BaseException):  # the executor has failed, which sends no event
-            self._leader.report.ended(job_id, outcome_of(args[0]))
+            self._leader.report.ended(job_id, outcome_of(job_error(args[0])))
         super()._on_finished(report, job_id, *args, **kwargs)
 
     def _dispatch_event(self, event: Any) -> None:
@@ -46,7 +48,7 @@ class ReportingScheduler(DispatchingScheduler):
         elif event.code == EVENT_JOB_MISSED:
             report.ended(event.job_id, RunOutcome.SKIPPED)
         elif event.code in (EVENT_JOB_EXECUTED, EVENT_JOB_ERROR):
-            report.ended(event.job_id, outcome_of(event.exception))
+            report.ended(event.job_id, outcome_of(job_error(event.exception)))
         super()._dispatch_event(event)
 
     def _upcoming(self, recorded: dict[str, float]) -> dict[str, float]:

@@ -82,12 +82,25 @@ function candidates(data, words, button) {
     !data.row.candidates && h("p.empty", null, words.empty));
 }
 
+// Only a run that has returned is green.
+const OUTCOMES = {
+  running: ["idle", "Running"],
+  succeeded: ["ok", "Succeeded"],
+  failed: ["problem", "Failed"],
+  interrupted: ["problem", "Interrupted"],
+  skipped: ["problem", "Skipped"],
+  unknown: ["problem", "End unknown"],
+};
+
 function jobs(all, now) {
   const time = (ms) => (ms == null ? h("span.muted", null, "–") : [clock(ms), " ",
     h("span.muted", null, ms <= now ? `${age(now - ms)} ago` : `in ${age(ms - now)}`)]);
   const state = (job) => {
-    if (job.error) return [pill("problem", "Failed"), " ", job.overdue && pill("problem", "Overdue"), h("small.name", null, `The last run ${job.failure}.`)];
-    return job.overdue ? pill("problem", "Overdue") : job.overdue == null ? pill("idle", "Unknown") : pill("ok", "On time");
+    const [tone, label] = OUTCOMES[job.outcome] ?? (job.error ? OUTCOMES.failed : []);
+    const punctual = job.overdue == null ? pill("idle", "Unknown") : pill("ok", "On time");
+    return [label && pill(job.error ? "problem" : tone, label), " ",
+      job.overdue ? job.error !== "missed" && pill("problem", "Overdue") : !label && punctual,
+      job.description && job.description !== "is running" && h("small.name", null, `The last run ${job.description}.`)];
   };
   return card("Scheduled work", null, table(["Job", "Last run", "Host", "Next run", "State"], all.map((job) =>
     [`=${job.name}`, named(job.name || "–"), time(job.last_run_ms), named(job.host ?? "–"), time(job.next_run_ms), state(job)])));

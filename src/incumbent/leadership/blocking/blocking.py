@@ -491,6 +491,7 @@ class Operations(BlockingWrapper[operate.Operations]):
     control = called(operate.Operations.control)
     history = called(operate.Operations.history)
     why = called(operate.Operations.why)
+    jobs = called(operate.Operations.jobs)
     pause = called(operate.Operations.pause)
     resume = called(operate.Operations.resume)
     drain = called(operate.Operations.drain)

@@ -32,6 +32,7 @@ from incumbent.leadership.hosts.body import BlockFailed, WorkEnded
 from incumbent.leadership.hosts.calling_thread import exit_other_threads
 from incumbent.leadership.hosts.sigterm import EXIT_TERMINATED, handle_sigterm
 from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.scheduled import RunOutcome, outcome_of
 from incumbent.leadership.support.environment import log, log_aside
 from incumbent.leadership.term import Term, body_of, notice_of
 from incumbent.system import native
@@ -87,12 +88,20 @@ def is_stopping() -> bool:
     return _shutdown.is_requested
 
 
+def record_end_of_job(error: str | None) -> None:
+    """During a stop, a scheduled run that failed or was interrupted decides the exit code."""
+    outcome = outcome_of(error)
+    if outcome is RunOutcome.FAILED:
+        record_failed_job()
+    elif outcome is RunOutcome.INTERRUPTED:
+        _record_cut_off_job()
+
+
 def record_failed_job() -> None:
-    """During a stop, this decides the exit code, like `record_cut_off_job`. Otherwise it does nothing."""
     _shutdown.record_loss(EXIT_FAILED)
 
 
-def record_cut_off_job() -> None:
+def _record_cut_off_job() -> None:
     _shutdown.record_loss(EXIT_TERMINATED)
 
 
@@ -100,7 +109,7 @@ def code_of_immediate_exit(own: Term) -> int:
     """Return the exit code of a stop that ends the whole process now, together with this term."""
     has_other_work = any(run.is_working and run.delays_exit and run.term is not own for run in _live_runs())
     if has_other_work or open_jobs.running_blocks():
-        record_cut_off_job()
+        _record_cut_off_job()
     return _shutdown.exit_code
 
 
@@ -170,7 +179,7 @@ class StoppableRun:
         if not is_stopping():
             return
         if is_unfinished and self._one_off:
-            record_cut_off_job()
+            _record_cut_off_job()
         raise Stopping
 
     @property
@@ -259,7 +268,7 @@ class _Shutdown:
         for run in _live_runs():
             if run.delays_exit and (term := run.term) is not None:
                 if run.is_working:
-                    record_cut_off_job()
+                    _record_cut_off_job()
                     text = "%s: the work has not finished %g s after SIGTERM, so it is stopped"
                     _report(logging.WARNING, text, term.election, self._grace_s)
                 run.end_term()
@@ -314,7 +323,7 @@ def _raise_exit() -> None:
         loops.add(main_loop)
     for name, block in open_jobs.running_blocks():
         if not open_jobs.can_finish(block, loops):
-            record_cut_off_job()
+            _record_cut_off_job()
             _report(logging.WARNING, "%s: the program exits after SIGTERM, although this is still held", name)
     exit_code = _shutdown.exit_code
     threads = [

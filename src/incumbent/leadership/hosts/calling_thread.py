@@ -140,7 +140,7 @@ class _ThreadCall(Generic[T]):
         if isinstance(self.error, Exception) and not isinstance(self.error, StopIteration):
             raise self.error
         if self.error is not None:
-            raise BlockFailed(error_of(self.error))
+            raise BlockFailed(error_of(self.error)) from self.error
         if self.outlasted.cancelled or not self._results:
             raise asyncio.CancelledError
         return self._results[0]

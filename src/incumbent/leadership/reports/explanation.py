@@ -9,7 +9,15 @@ from typing import Final, NamedTuple
 
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.reports.leader import find_leader
-from incumbent.leadership.reports.scheduled import ScheduledJob
+from incumbent.leadership.reports.scheduled import (
+    CANCELLED,
+    MISFIRED,
+    MISSED,
+    OVERLAP,
+    RunOutcome,
+    ScheduledJob,
+    outcome_of,
+)
 from incumbent.leadership.state.control import Control, drained_names
 from incumbent.leadership.state.history import LEASE_EXPIRED, NOT_KNOWN, PROCESS_DIED, Record, is_open
 from incumbent.leadership.state.names import host_of
@@ -52,6 +60,13 @@ ENDINGS: Final[Mapping[str, str]] = {
     NOT_KNOWN: "it disappeared without reporting why",
 }
 
+CAUSES: Final[Mapping[str, str]] = {
+    **ENDINGS,
+    OVERLAP: "an earlier run was still going",
+    MISFIRED: "it was later than its misfire_grace_time",
+}
+"""By the `error` of a job."""
+
 
 class StatementCode(StrEnum):
     """The `code` of a `Statement`. The values are stable."""
@@ -71,10 +86,11 @@ class StatementCode(StrEnum):
     BLOCKED = "blocked"  #: Partitions or a standby can't accept writes (command line only).
     SILENT = "silent"  #: The leader has stopped renewing, but its session has not ended yet (listings only).
     OVERDUE = "overdue"  #: A scheduled job has not run although it was due.
+    LAST_RUN = "last_run"  #: The outcome of a job's last run, unless that is reported as a problem.
     LAST = "last"  #: How the last term ended.
     STOPPING = "stopping"  #: A term has just ended, and its work is still cleaning up.
     STUCK = "stuck"  #: A term has ended, but its work doesn't stop, so nobody can lead.
-    FAILED = "failed"  #: A job's last run failed, or the last leader's work did and there is no candidate.
+    FAILED = "failed"  #: A job's last run didn't succeed, or the last leader's work failed and no candidate is left.
     FAILING = "failing"  #: Terms keep ending in failures.
     IDLE = "idle"  #: There are no candidates, and that is normal.
     DEGRADED = "degraded"  #: One more failed replica would block writes (command line and dashboard only).
@@ -115,7 +131,8 @@ def explain(
     else:
         state = [*_why_nobody(queue[0], token, control, election, now_ms), *_paused(control), *failures]
     if leader is not None or not queue:
-        state += _paused(control, has_leader=leader is not None)
+        state += _paused(control, has_leader=leader is not None, has_jobs=bool(jobs))
+    state += _last_runs(jobs)
     for one in queue:
         state += _about(one, control)
     # The hosts of a cron job are not in the queue between its runs.
@@ -149,9 +166,49 @@ def describe_reason(reason: str) -> str:
     return ENDINGS.get(reason, f"its term ended ({reason})")  # a later release may add reasons
 
 
-def describe_error(error: str) -> str:
-    """Describe a `ScheduledJob.error`."""
-    return f"was interrupted: {ENDINGS[error]}" if error in ENDINGS else f"failed with {error}"
+def describe_run(job: ScheduledJob) -> str:
+    """Return what follows "The last run", such as "succeeded after 1.5 s", or "" if nothing is known."""
+    if job.outcome == RunOutcome.RUNNING and job.error:
+        return f"is running, but the previous one {_describe_outcome(outcome_of(job.error), job.error)}"
+    if job.outcome == RunOutcome.RUNNING:
+        return "is running"
+    if job.error == MISSED:
+        return "was followed by a skipped one"
+    after = "" if job.duration_ms is None else f" after {describe_duration(job.duration_ms)}"
+    return _describe_outcome(job.outcome or (job.error and outcome_of(job.error)), job.error or "", after)
+
+
+def describe_duration(duration_ms: int) -> str:
+    if duration_ms < 120_000:
+        return f"{duration_ms / 1000:.1f} s"
+    hours, minutes = divmod(round(duration_ms / 60_000), 60)
+    return f"{hours} h {minutes} min" if hours else f"{minutes} min"
+
+
+def _describe_outcome(outcome: str | None, error: str, after: str = "") -> str:
+    cause = "" if error in ("", CANCELLED, NOT_KNOWN, MISSED) else f": {CAUSES.get(error, error)}"
+    match outcome:
+        case RunOutcome.SUCCEEDED:
+            return f"succeeded{after}"
+        case RunOutcome.FAILED:
+            return f"failed with {error}{after}" if error else f"failed{after}"
+        case RunOutcome.INTERRUPTED:
+            return f"was interrupted{after}{cause}"
+        case RunOutcome.SKIPPED:
+            return f"was skipped{cause}"
+        case RunOutcome.UNKNOWN:
+            return f"has no recorded end, and may be incomplete{cause}"
+        case _:
+            return ""
+
+
+def _last_runs(jobs: Sequence[ScheduledJob]) -> Iterator[Statement]:
+    for job in [job for job in jobs if job.outcome and not job.error][:JOBS_NAMED_MAX]:
+        yield Statement(StatementCode.LAST_RUN, f"{_last_run_of(job)} {describe_run(job)}.")
+
+
+def _last_run_of(job: ScheduledJob) -> str:
+    return f"The last run of {job.name}" if job.name else "The last run"
 
 
 def _why_this_one(leader: QueueEntry, token: int, records: tuple[Record, ...]) -> Iterator[Statement]:
@@ -218,11 +275,15 @@ def _why_nobody(
         )
 
 
-def _paused(control: Control, *, has_leader: bool = False) -> Iterator[Statement]:
+def _paused(control: Control, *, has_leader: bool = False, has_jobs: bool = False) -> Iterator[Statement]:
     if (paused := control.paused) is not None:
         by = f" by {paused.by}" if paused.by else ""
         why = f" ({paused.why})" if paused.why else ""
         effect = "The current leader continues, but no new one" if has_leader else "No leader"
+        if has_leader and has_jobs:
+            effect = (
+                "The current leader keeps running its jobs until you run `incumbent resign`, and no new one"
+            )
         yield Statement(
             StatementCode.PAUSED,
             f"The election was paused{by}{why}. {effect} will be elected until you run `incumbent resume`.",
@@ -252,11 +313,12 @@ def _failures(
 ) -> Iterator[Statement]:
     series = _series_of_failures(records, now_ms)
     count = sum(record.restarts + record.failed for record in series)
-    failed_jobs = [job for job in jobs if job.error]
+    failed_jobs = [job for job in jobs if job.error and not _was_missed(job)]
     for job in failed_jobs[:JOBS_NAMED_MAX]:
-        run = f"The last run of {job.name}" if job.name else "The last run"
         log = f"the log of {job.host}" if job.host else "its log"
-        yield Statement(StatementCode.FAILED, f"{run} {describe_error(job.error or '')}. Check {log}.")
+        if job.outcome == RunOutcome.RUNNING:
+            log = "the leaders' logs"  # another host may have had the previous run
+        yield Statement(StatementCode.FAILED, f"{_last_run_of(job)} {describe_run(job)}. Check {log}.")
     if count >= FAILURES_MIN:
         last = series[0]
         how = describe_end(last) if last.failed else f"its command failed with {last.restart_error}"
@@ -291,12 +353,21 @@ def _series_of_failures(records: tuple[Record, ...], now_ms: int) -> list[Record
 
 
 def _overdue(jobs: Sequence[ScheduledJob]) -> Iterator[Statement]:
-    if late := [job.name for job in jobs if job.overdue]:
+    if any(map(_was_missed, jobs)):
+        yield Statement(
+            StatementCode.OVERDUE,
+            "A run was skipped, because no leader could start it in time. Look for a gap in `incumbent history`.",
+        )
+    elif late := [job.name for job in jobs if job.overdue]:
         what = f"{len(late)} jobs are" if len(late) > 1 else f"{late[0] or 'The next run'} is"
         yield Statement(
             StatementCode.OVERDUE,
             f"{what} overdue. Check that the scheduler is running, and that no run hangs.",
         )
+
+
+def _was_missed(job: ScheduledJob) -> bool:
+    return job.outcome == RunOutcome.SKIPPED and job.error == MISSED
 
 
 def _ended(record: Record) -> str:

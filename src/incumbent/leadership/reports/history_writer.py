@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 
 from incumbent.engines.api import Engine
 from incumbent.errors import EngineError
+from incumbent.leadership.reports.run_writer import RunWriter
 from incumbent.leadership.state.election_state import change_history
 from incumbent.leadership.state.history import (
     LEASE_EXPIRED,
@@ -56,6 +57,7 @@ class HistoryWriter:
         outage_s: float,
         process: str | None = None,
     ) -> None:
+        self.runs = RunWriter(engine, rng, tasks)
         self._engine = engine
         self._rng = rng
         self._wall_ms = wall_ms
@@ -123,9 +125,14 @@ class HistoryWriter:
         self._note(election, partial(with_restart, token=token, error=error, at_ms=self._wall_ms()), GATHER_S)
 
     async def flush(self, timeout_s: float | None = None) -> None:
-        """Wait for the entries so far, by default for at most a third of `outage_s`."""
+        """Wait for the entries so far, by default for at most a third of `outage_s`.
+
+        The outcomes of runs are awaited together with them, but never alone, so that they lengthen no stop.
+        """
         if self._writing:
-            await asyncio.wait(tuple(self._writing), timeout=timeout_s or self._outage_s / CLOSE_PARTS)
+            await asyncio.wait(
+                (*self._writing, *self.runs.writing), timeout=timeout_s or self._outage_s / CLOSE_PARTS
+            )
 
     async def close(self, timeout_s: float | None = None) -> None:
         """Write what is left, with the time limit of `flush`."""

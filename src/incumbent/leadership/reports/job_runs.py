@@ -7,12 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Mapping
-from enum import StrEnum
+from collections.abc import Callable, Collection, Mapping
 from typing import Final, Protocol
 
 from incumbent.errors import LeadershipLost
-from incumbent.leadership.reports.scheduled import SCHEDULE_CELL, ScheduledJob, read_jobs
+from incumbent.leadership.hosts.body import error_of
+from incumbent.leadership.reports.scheduled import (
+    CANCELLED,
+    SCHEDULE_CELL,
+    RunOutcome,
+    ScheduledJob,
+    read_jobs,
+)
 from incumbent.leadership.reports.tracing import logged_failure
 from incumbent.system.fork import delaying_forks
 
@@ -22,19 +28,15 @@ ONLY_JOB: Final = ""
 """The id of a `Schedule`'s job, as in listings."""
 
 
-class RunOutcome(StrEnum):
-    SUCCEEDED = "succeeded"
-    FAILED = "failed"
-    INTERRUPTED = "interrupted"
-    SKIPPED = "skipped"
-    SENT = "sent"
-
-
 class JobInstrument(Protocol):
     """Follows the jobs of one election. Called on any thread, so it must not block. Times are Unix times."""
 
     def expect(self, due: Mapping[str, float]) -> None:
         """Replace the times of all next runs."""
+        ...
+
+    def failing(self, jobs: Collection[str]) -> None:
+        """Replace the jobs whose last run is not known to have succeeded."""
         ...
 
     def ran(self, job: str, at: float) -> None: ...
@@ -46,11 +48,13 @@ JOB_INSTRUMENTS: Final = list[Callable[[str], JobInstrument]]()
 """Each is called with an election's name."""
 
 
-def outcome_of(error: BaseException | None) -> RunOutcome:
-    if error is None:
-        return RunOutcome.SUCCEEDED
-    is_interruption = isinstance(error, asyncio.CancelledError | LeadershipLost | KeyboardInterrupt)
-    return RunOutcome.INTERRUPTED if is_interruption else RunOutcome.FAILED
+def run_error(exception: BaseException | None) -> str | None:
+    """Name what ended a run, for `scheduled.outcome_of`. Unlike a term, a run that was stopped has an error too."""
+    if exception is None:
+        return None
+    if isinstance(exception, LeadershipLost):
+        return str(exception.reason)
+    return error_of(exception) or CANCELLED
 
 
 class JobsReport:
@@ -65,6 +69,9 @@ class JobsReport:
 
     def expect(self, due: Mapping[str, float]) -> None:
         self._each(lambda instrument: instrument.expect(due))
+
+    def failing(self, jobs: Collection[str]) -> None:
+        self._each(lambda instrument: instrument.failing(jobs))
 
     def ran(self, job: str, at: float) -> None:
         self._each(lambda instrument: instrument.ran(job, at))
@@ -125,19 +132,20 @@ class ScheduleReport:
         self._unfinished = until
         self._expect(until)
 
-    async def run(self, at: float, work: Awaitable[object]) -> None:
-        """Await the work for the tick `at`."""
+    def began(self, at: float) -> None:
         self._report.ran(ONLY_JOB, at)
         # Each attempt may be for a newer tick, so a run that never finishes would always look punctual.
         self._expect_after(min(at, self._unfinished) if self._at_least_once else at)
-        try:
-            await work
-        except BaseException as error:
-            self._report.count(ONLY_JOB, outcome_of(error))
-            raise
-        self._report.count(ONLY_JOB, RunOutcome.SUCCEEDED)
+
+    def returned(self, at: float) -> None:
         self._unfinished = math.inf
         self._expect_after(at)
+
+    def count(self, outcome: RunOutcome) -> None:
+        self._report.count(ONLY_JOB, outcome)
+
+    def set_failing(self, *, is_failing: bool) -> None:
+        self._report.failing([ONLY_JOB] if is_failing else [])
 
     def _expect_after(self, at: float) -> None:
         if self._report.is_wanted:

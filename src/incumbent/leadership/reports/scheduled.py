@@ -1,30 +1,70 @@
-"""PURE. Reads the last runs of scheduled work from the cells that schedulers write.
+"""PURE. Reads the last runs of scheduled work, and how they ended, from the cells that schedulers write.
 
-The writers are `recipes/schedule.py`, `run/once_per.py` and `contrib/tick_record.py`. Records from releases
-before 0.3.0 do not say when the next run is due, so it is unknown whether those jobs are overdue.
+The writers are `recipes/schedule.py`, `run_writer.py`, `run/once_per.py` and `contrib/tick_record.py`. Records from
+releases before 0.3.0 do not say when the next run is due, so it is unknown whether those jobs are overdue.
+
+Only a run's own process can report that it succeeded, failed or was interrupted. A run that was killed and one that finished
+during an outage leave the same record, so both are unknown.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, fields, replace
+from enum import StrEnum
+from itertools import zip_longest
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
 from incumbent.leadership.reasons import Reason
-from incumbent.leadership.state.history import Record
+from incumbent.leadership.state.history import NOT_KNOWN, WRITTEN_BY_SUCCESSOR, Record
 
 SCHEDULE_CELL: Final = "last-tick"
+OUTCOME_CELL: Final = "last-outcome"
 ONCE_PER_CELL: Final = "last-runs"
 SCHEDULER_CELL: Final = "last-ticks"
-RUN_CELLS: Final = (SCHEDULE_CELL, ONCE_PER_CELL, SCHEDULER_CELL)
+RUN_CELLS: Final = (SCHEDULE_CELL, OUTCOME_CELL, ONCE_PER_CELL, SCHEDULER_CELL)
 LATE_S: Final = 60.0
 """A run is overdue this long after it was due, which allows for a failover and for clock differences."""
 ONCE_PER_LATE_PARTS: Final = 4
 """`--once-per` depends on an outside timer, so it may also be late by this fraction of its period."""
 TIME_S_MAX: Final = 253_402_214_400.0
 """The last day of the year 9999."""
+
+CANCELLED: Final = "cancelled"
+"""The error of a run that was stopped during its term."""
+MISSED: Final = "missed"
+"""The error of a `Schedule`'s tick that no leader started in time."""
+MISFIRED: Final = "EVENT_JOB_MISSED"
+OVERLAP: Final = "MaxInstancesReachedError"
+"""With these two errors, APScheduler did not start the run."""
+STOP_EXITS: Final = ("exit code 0", "exit code 130", "exit code 143")
+"""The errors of a command that has obeyed a signal."""
+
+
+class RunOutcome(StrEnum):
+    """What became of a scheduled run. The values are stable."""
+
+    RUNNING = "running"
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    INTERRUPTED = "interrupted"
+    SKIPPED = "skipped"
+    UNKNOWN = "unknown"
+    SENT = "sent"  # only in the metrics of Celery beat
+
+
+_OUTCOME_BY_ERROR: Final[Mapping[str, RunOutcome]] = {
+    **dict.fromkeys((*Reason, CANCELLED, *STOP_EXITS), RunOutcome.INTERRUPTED),
+    **dict.fromkeys((MISSED, MISFIRED, OVERLAP), RunOutcome.SKIPPED),
+    **dict.fromkeys(WRITTEN_BY_SUCCESSOR, RunOutcome.UNKNOWN),
+}
+
+
+def outcome_of(error: str | None) -> RunOutcome:
+    """Return the outcome of a run that is over."""
+    return RunOutcome.SUCCEEDED if error is None else _OUTCOME_BY_ERROR.get(error, RunOutcome.FAILED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,14 +74,48 @@ class ScheduledJob:
     name: str
     """The job's ID in Celery beat or APScheduler, and otherwise an empty string."""
     last_run_ms: int | None
-    """When the last run was due, or None if the job has not run yet."""
+    """When the last run was due, or None if the job has not run yet. With ``at_least_once``, the latest attempt counts."""
     host: str | None
     """The candidate that started the last run."""
     next_run_ms: int | None
     """When the next run is due."""
     overdue: bool | None  #: Whether the job has not run although it was due.
     error: str | None = None
-    """How the last run failed: the exception's type, ``"exit code N"``, or why its term ended."""
+    """Why the last run is not known to have succeeded: the exception's type, ``"exit code N"``, why its term ended,
+    ``"cancelled"``, ``"missed"`` or ``"unknown"``. During a run, this is about the previous one."""
+    outcome: str | None = None
+    """``running``, ``succeeded``, ``failed``, ``interrupted``, ``skipped``, or ``unknown`` if its end was not recorded.
+    None before the first run, for a task that Celery beat has sent, and for a run of an earlier release."""
+    duration_ms: int | None = None  #: How long the last run took, or has been running.
+
+    def __setstate__(self, state: Sequence[object]) -> None:
+        """The pickles of earlier releases lack the last fields."""
+        for field, value in zip(fields(self), (*state, None, None, None), strict=False):
+            object.__setattr__(self, field.name, value)
+
+
+class Run(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The stored start or end of a `Schedule`'s run. Times are Unix times."""
+
+    token: Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,19}\Z")]
+    number: int  # counts the records of its term
+    at: float
+    by: str
+    began: float
+    took: float | None = None  # None while it runs
+    error: str | None = None  # while it runs, that of the previous run
+
+    @property
+    def order(self) -> tuple[int, int]:
+        """A later record is greater, whatever the hosts' clocks say."""
+        return int(self.token), self.number
+
+
+class QueueHead(NamedTuple):
+    """The first member of the queue, unless it is probably dead. Only its runs can still be going."""
+
+    token: int
+    candidate: str
 
 
 class _ScheduleCell(msgspec.Struct):
@@ -50,6 +124,7 @@ class _ScheduleCell(msgspec.Struct):
     next: float | None = None
     by: str | None = None
     ran: bool = True  # the first record only marks when the schedule began
+    run: msgspec.Raw = msgspec.Raw(b"null")  # decoded separately, so that the rest stays readable
 
 
 class _OncePerCell(msgspec.Struct):
@@ -61,57 +136,141 @@ class _OncePerCell(msgspec.Struct):
 
 class _SchedulerCell(msgspec.Struct):
     last: dict[str, float]
-    next: list[float | None] = []  # these two are in the order of `last`
+    open: set[str] = set()
+    next: list[float | None] = []  # these three are in the order of `last`
     by: list[int | None] = []  # indexes into `hosts`
+    took: list[float | None] = []
     hosts: list[str] = []
     errors: dict[str, str] = {}
 
 
-def read_jobs(cells: Mapping[str, bytes], records: Sequence[Record], now_ms: int) -> tuple[ScheduledJob, ...]:
+def read_jobs(
+    cells: Mapping[str, bytes], records: Sequence[Record], now_ms: int, head: QueueHead | None = None
+) -> tuple[ScheduledJob, ...]:
     """Return the jobs recorded in `cells`. A cell that a program uses for something else is ignored."""
-    leaders = {str(record.token): record.candidate for record in records}
-    failed = {
-        str(record.token): record
-        for record in records
-        if record.failed or record.reason not in (None, Reason.BODY_ENDED, Reason.CLOSED)
-    }
+    reader = _JobReader({str(record.token): record for record in records}, now_ms, head)
     jobs = list[ScheduledJob]()
-
-    def add(
-        name: str, last: float | None, host: str | None, due: float | None, late_s: float, error: str | None
-    ) -> None:
-        due_ms = _ms(due)
-        overdue = None if due_ms is None else now_ms > due_ms + late_s * 1000
-        jobs.append(
-            ScheduledJob(
-                name=name, last_run_ms=_ms(last), host=host, next_run_ms=due_ms, overdue=overdue, error=error
-            )
-        )
-
     for cell, value in cells.items():
         try:
             if cell == SCHEDULE_CELL:
-                tick = msgspec.json.decode(value, type=_ScheduleCell)
-                host = tick.by or leaders.get(tick.token)
-                # A schedule's term can be lost between runs, so only the work's own error counts.
-                error = failed[tick.token].error if tick.token in failed else None
-                add("", tick.at if tick.ran else None, host if tick.ran else None, tick.next, LATE_S, error)
+                jobs.append(reader.schedule(value, cells.get(OUTCOME_CELL)))
             elif cell == ONCE_PER_CELL and (once := msgspec.json.decode(value, type=_OncePerCell)).runs:
-                due = None if once.period is None else once.runs[0] + once.period
-                late_s = max(LATE_S, (once.period or 0) / ONCE_PER_LATE_PARTS)
-                error = (term.error or term.reason) if (term := failed.get(once.token)) else None
-                add("", once.runs[0], once.by or leaders.get(once.token), due, late_s, error)
+                jobs.append(reader.once_per(once))
             elif cell == SCHEDULER_CELL:
-                ticks = msgspec.json.decode(value, type=_SchedulerCell)
-                dues, hosts = dict(enumerate(ticks.next)), dict[int | None, str](enumerate(ticks.hosts))
-                by = dict(enumerate(ticks.by))
-                for index, (name, at) in enumerate(ticks.last.items()):
-                    # No later run would clear the error of a one-off or removed job.
-                    error = None if dues.get(index) is None else ticks.errors.get(name)
-                    add(name, at, hosts.get(by.get(index)), dues.get(index), LATE_S, error)
+                jobs += reader.scheduler(msgspec.json.decode(value, type=_SchedulerCell))
         except (msgspec.DecodeError, UnicodeError):
             continue
     return tuple(sorted(jobs, key=lambda job: job.name))
+
+
+def read_run(value: bytes | None) -> Run | None:
+    """Any other data counts as no record."""
+    try:
+        return msgspec.json.decode(value or b"", type=Run)
+    except (msgspec.DecodeError, UnicodeError):
+        return None
+
+
+def latest_run(checkpoint: bytes, outcome_cell: bytes | None) -> Run | None:
+    """Return the later record of a schedule's two cells. It is None if no run has one, or if an earlier release ran last."""
+    try:
+        tick = msgspec.json.decode(checkpoint, type=_ScheduleCell)
+        token = int(tick.token)
+    except (msgspec.DecodeError, ValueError):
+        return None
+    runs = [run for run in (read_run(bytes(tick.run)), read_run(outcome_cell)) if run is not None]
+    return max((run for run in runs if int(run.token) >= token), key=lambda run: run.order, default=None)
+
+
+class _JobReader(NamedTuple):
+    terms: Mapping[str, Record]  # by token
+    now_ms: int
+    head: QueueHead | None
+
+    def schedule(self, checkpoint: bytes, outcome_cell: bytes | None) -> ScheduledJob:
+        tick = msgspec.json.decode(checkpoint, type=_ScheduleCell)
+        run = latest_run(checkpoint, outcome_cell)
+        if run is None or (run.error == MISSED and run.took is not None):
+            return self._without_run(tick, is_skipped=run is not None)
+        job = self._job("", run.at, run.by, tick.next)
+        if run.took is not None:
+            return _ended(job, run.error, run.took)
+        # The queue is read first, so it can lack a leader that has just begun.
+        if self.head is not None and self.head.token <= int(run.token):
+            return self._running(job, run.began, run.error)
+        term = self.terms.get(run.token)
+        why = None if term is None else term.error or term.reason
+        return replace(job, outcome=RunOutcome.UNKNOWN, error=why or NOT_KNOWN)
+
+    def _without_run(self, tick: _ScheduleCell, *, is_skipped: bool) -> ScheduledJob:
+        term = self.terms.get(tick.token)
+        if tick.ran:
+            job = self._job("", tick.at, tick.by or _candidate_of(term), tick.next)
+        else:
+            job = self._job("", None, None, tick.next)
+        if is_skipped:
+            return _ended(job, MISSED, None)
+        # A schedule's term can be lost between runs, so only the work's own error counts.
+        return job if term is None else replace(job, error=term.error)
+
+    def once_per(self, once: _OncePerCell) -> ScheduledJob:
+        """The run is a whole term, so the history has its end."""
+        term = self.terms.get(once.token)
+        due = None if once.period is None else once.runs[0] + once.period
+        late_s = max(LATE_S, (once.period or 0) / ONCE_PER_LATE_PARTS)
+        job = self._job("", once.runs[0], once.by or _candidate_of(term), due, late_s)
+        if term is None:
+            return job
+        if term.reason is None and self.head is not None and self.head.token <= term.token:
+            return self._running(job, term.began_ms / 1000, None)
+        if term.reason is None or term.reason in WRITTEN_BY_SUCCESSOR:
+            return _ended(job, term.reason or NOT_KNOWN, None)
+        took_s = None if term.ended_ms is None else max(0, term.ended_ms - term.began_ms) / 1000
+        if term.reason not in (Reason.BODY_ENDED, Reason.CLOSED):
+            return replace(_ended(job, term.reason, took_s), error=term.error or term.reason)
+        if term.error is not None or term.finished:
+            return _ended(job, term.error, took_s)
+        return job  # earlier releases didn't record it
+
+    def scheduler(self, ticks: _SchedulerCell) -> Iterator[ScheduledJob]:
+        hosts = dict[int | None, str](enumerate(ticks.hosts))
+        details = zip_longest(ticks.last.items(), ticks.next, ticks.by, ticks.took)
+        for entry, due, by, took_s in details:
+            if entry is None:
+                return
+            name, at = entry
+            error = ticks.errors.get(name)
+            # Celery beat also records when a task was added, without a host.
+            has_run = by is not None or not ticks.by
+            job = self._job(name, at if has_run else None, hosts.get(by), due)
+            is_hosts_term = self.head is not None and job.host in (self.head.candidate, None)
+            if name in ticks.open and not is_hosts_term:
+                job = _ended(job, NOT_KNOWN, None)
+            elif name in ticks.open and error != OVERLAP:
+                job = self._running(job, at, error)
+            elif error is not None or took_s is not None:
+                job = _ended(job, error, took_s)
+            # No later run would clear the error of a one-off or removed job.
+            yield replace(job, error=None) if due is None else job
+
+    def _job(
+        self, name: str, last: float | None, host: str | None, due: float | None, late_s: float = LATE_S
+    ) -> ScheduledJob:
+        due_ms = _ms(due)
+        overdue = None if due_ms is None else self.now_ms > due_ms + late_s * 1000
+        return ScheduledJob(name=name, last_run_ms=_ms(last), host=host, next_run_ms=due_ms, overdue=overdue)
+
+    def _running(self, job: ScheduledJob, began: float, previous_error: str | None) -> ScheduledJob:
+        duration_ms = _ms(max(0.0, self.now_ms / 1000 - began))
+        return replace(job, outcome=RunOutcome.RUNNING, error=previous_error, duration_ms=duration_ms)
+
+
+def _candidate_of(term: Record | None) -> str | None:
+    return None if term is None else term.candidate
+
+
+def _ended(job: ScheduledJob, error: str | None, took_s: float | None) -> ScheduledJob:
+    return replace(job, outcome=outcome_of(error), error=error, duration_ms=_ms(took_s))
 
 
 def _ms(at: float | None) -> int | None:

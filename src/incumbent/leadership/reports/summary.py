@@ -7,17 +7,21 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from msgspec.structs import replace
-
 from incumbent.engines.api import Cell, Roster
 from incumbent.errors import EngineError
 from incumbent.leadership.reports.explanation import Statement, StatementCode, explain
 from incumbent.leadership.reports.leader import leader_of
-from incumbent.leadership.reports.scheduled import ONCE_PER_CELL, RUN_CELLS, ScheduledJob, read_jobs
+from incumbent.leadership.reports.scheduled import (
+    ONCE_PER_CELL,
+    RUN_CELLS,
+    QueueHead,
+    ScheduledJob,
+    read_jobs,
+)
 from incumbent.leadership.state import control as controls
 from incumbent.leadership.state import history as histories
 from incumbent.leadership.state.control import CONTROL_CELL, NOTHING_SAID, Control, Paused
-from incumbent.leadership.state.history import HISTORY_CELL, NOT_KNOWN, Record
+from incumbent.leadership.state.history import HISTORY_CELL, Record
 from incumbent.leadership.state.queue import QueueEntry, queue_of
 
 
@@ -102,7 +106,7 @@ def summary_of(
         since_ms = _leads_since_ms(queue[0], leader.token, records)
     else:
         since_ms = records[-1].ended_ms if records else None
-    jobs = _jobs(values, records, now_ms, is_empty=not queue)
+    jobs = jobs_of(roster, records, values, now_ms)
     statements = (
         ()
         if kind is ElectionKind.MEMBERSHIP
@@ -145,7 +149,7 @@ def explain_election(
     now_ms: int,
 ) -> tuple[Statement, ...]:
     """Return what `incumbent why` shows. `records` is from `as_told`, and `values` has the RUN_CELLS that exist."""
-    jobs = _jobs(values, records, now_ms, is_empty=not roster.members)
+    jobs = jobs_of(roster, records, values, now_ms)
     return _explain(name, roster, control, records, values, jobs, now_ms)
 
 
@@ -178,10 +182,11 @@ def may_idle(kind: ElectionKind, records: tuple[Record, ...], values: Mapping[st
     return kind in _OFTEN_EMPTY or ONCE_PER_CELL in values or has_finished
 
 
-def _jobs(
-    values: Mapping[str, bytes], records: tuple[Record, ...], now_ms: int, *, is_empty: bool
+def jobs_of(
+    roster: Roster, records: tuple[Record, ...], values: Mapping[str, bytes], now_ms: int
 ) -> tuple[ScheduledJob, ...]:
-    if is_empty and records and records[-1].reason is None:
-        # The leader was killed, and there is no successor to close its record.
-        records = (*records[:-1], replace(records[-1], reason=NOT_KNOWN))
-    return read_jobs(values, records, now_ms)
+    """Takes the arguments of `explain_election`."""
+    head = None
+    if roster.token is not None and roster.members[0].expires_in is None:
+        head = QueueHead(roster.token, queue_of(roster)[0].candidate)
+    return read_jobs(values, records, now_ms, head)

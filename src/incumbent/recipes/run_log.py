@@ -1,0 +1,166 @@
+"""Follows how the runs of a `Schedule` end, for listings and metrics. No decision of the schedule depends on it.
+
+The latest `Run` travels in the checkpoint whenever one is written anyway: at a run's start or, with `at_least_once`, at
+its end. Any other record goes to a second cell, through `leadership/reports/run_writer.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from contextvars import Context
+from itertools import count
+from typing import Final
+
+from msgspec.structs import replace
+
+from incumbent.engines.api import Cell
+from incumbent.errors import IncumbentError
+from incumbent.leadership.campaign.shutdown import record_end_of_job
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.reports.job_runs import ScheduleReport, recorded_jobs
+from incumbent.leadership.reports.scheduled import MISSED, SCHEDULE_CELL, Run, latest_run, outcome_of
+from incumbent.leadership.state.history import NOT_KNOWN
+from incumbent.leadership.term import Term
+from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
+from incumbent.text import get_logger
+
+logger = get_logger("incumbent.recipes.schedule")
+
+SOON_S: Final = 2.0
+"""If the next checkpoint is due within this time, it replaces a write of the second cell."""
+FIRST_READ_S: Final = 0.25
+"""How long a new leader's first run waits for the previous run's outcome, which it carries along."""
+READ_AGAIN_S_MIN: Final = 1.0
+READ_AGAIN_S_MAX: Final = 60.0
+"""A former leader can report its run's end late. Until then, the pause between two reads doubles up to this."""
+
+
+class RunLog:
+    """The runs of one term. Call `close` at its end."""
+
+    def __init__(
+        self, context: ClientContext, term: Term, wall: Callable[[], float], report: ScheduleReport
+    ) -> None:
+        self.last: Run | None = None  # the latest record of this term
+        self._context = context
+        self._term = term
+        self._wall = wall
+        self._report = report
+        self._loop = asyncio.get_running_loop()
+        self._numbers = count()
+        self._error: str | None = None  # of the latest run that is over, in any term
+        self._excused_until = math.inf  # a tick up to this time that didn't run is no fault
+        self._is_saved = True
+        self._began_s = 0.0
+        self._reader: asyncio.Task[None] | None = None
+
+    # --- the previous term -----------------------------------------------------------------------------------------
+
+    async def resume(self, checkpoint: bytes, read: Callable[[], Awaitable[Cell]]) -> None:
+        """Find out how the previous run has ended. `read` reads the second cell. Only the first call does anything."""
+        if self._reader is None:
+            has_read = self._loop.create_future()
+            self._reader = start_task(self._follow(checkpoint, read, has_read), name="incumbent-last-run")
+            await asyncio.wait(
+                [has_read, self._reader], timeout=FIRST_READ_S, return_when=asyncio.FIRST_COMPLETED
+            )
+
+    async def _follow(
+        self, checkpoint: bytes, read: Callable[[], Awaitable[Cell]], has_read: asyncio.Future[None]
+    ) -> None:
+        pause_s = READ_AGAIN_S_MIN
+        while True:
+            try:
+                cell = await read()
+            except IncumbentError as error:
+                logger.warning(
+                    "%s: the outcome of the previous run can't be read: %r", self._term.election, error
+                )
+                return
+            if self.last is not None or self._inherit(checkpoint, latest_run(checkpoint, cell.value)):
+                return
+            if not has_read.done():
+                has_read.set_result(None)
+            await sleep(pause_s)
+            pause_s = min(2 * pause_s, READ_AGAIN_S_MAX)
+
+    def _inherit(self, checkpoint: bytes, run: Run | None) -> bool:
+        """Return False while that run has no end."""
+        if run is not None and run.took is None:
+            self._set_error(NOT_KNOWN)
+            return False
+        self._set_error(None if run is None else run.error)
+        for job in recorded_jobs(SCHEDULE_CELL, checkpoint):
+            # Nobody knows how long an earlier release's run took, and so which ticks passed during it.
+            if job.next_run_ms is not None and (run is not None or job.last_run_ms is None):
+                # Any earlier tick only exists because a deployment has changed the times.
+                self._excused_until = max((job.next_run_ms - 1) / 1000, _end_of(run))
+        return True
+
+    # --- this term -------------------------------------------------------------------------------------------------
+
+    def new(self, at: float) -> Run:
+        """Return the record of a run that is about to begin."""
+        return Run(
+            str(self._term.token),
+            next(self._numbers),
+            at,
+            self._term.candidate,
+            self._wall(),
+            error=self._error,
+        )
+
+    def began(self, run: Run, *, is_saved: bool) -> None:
+        self.last = run
+        self._is_saved = is_saved
+        self._began_s = self._loop.time()
+
+    def ended(self, error: str | None) -> None:
+        assert self.last is not None
+        took_s = self._loop.time() - self._began_s
+        self._finish(replace(self.last, number=next(self._numbers), took=round(took_s, 3), error=error))
+        self._excused_until = self._wall()
+        self._report.count(outcome_of(error))
+        record_end_of_job(error)
+
+    def note_skipped(self, first_tick_after: Callable[[float], float], last_tick: float, now: float) -> None:
+        """Nothing is due, so record any tick since the last one that should have run. A failure isn't replaced."""
+        after = max(last_tick, self._excused_until)
+        if self._error is None and after < now and (at := first_tick_after(after)) <= now:
+            self._finish(replace(self.new(at), took=0.0, error=MISSED))
+
+    def _finish(self, run: Run) -> None:
+        self.last = run
+        self._is_saved = False
+        self._set_error(run.error)
+
+    def _set_error(self, error: str | None) -> None:
+        self._error = error
+        self._report.set_failing(is_failing=error is not None)
+
+    def on_checkpoint(self) -> None:
+        """The latest record has been written with the checkpoint."""
+        self._is_saved = True
+
+    def save(self, checkpoint_in_s: float = math.inf) -> None:
+        """Write the latest record in the background, unless the next checkpoint is near."""
+        if self._is_saved or self.last is None or checkpoint_in_s <= SOON_S:
+            return
+        self._is_saved = True
+        note = self._context.history_writer.runs.note
+        with suppress(RuntimeError):  # the cluster's event loop is closed
+            self._context.loop.call_soon_threadsafe(note, self._term.election, self.last, context=Context())
+
+    def close(self) -> None:
+        self.save()
+        self._report.set_failing(is_failing=False)  # a former leader would never hear of the next success
+        if self._reader is not None and not self._loop.is_closed():
+            self._reader.cancel()
+
+
+def _end_of(run: Run | None) -> float:
+    return -math.inf if run is None else run.began + (run.took or 0.0)

@@ -1,0 +1,69 @@
+"""Leaders of this release and of the last one without outcomes take turns on a schedule."""
+
+import subprocess
+import sys
+import time
+from contextlib import contextmanager
+
+import pytest
+
+import incumbent
+from tests.contrib.differential import until
+from tests.releases.trees import released_env
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+
+OLD = "0.7.0"
+WORKER = """
+import os, sys, incumbent
+url, now, at_least_once, how = sys.argv[1:]
+
+def job(tick, term):
+    print(round(tick.at), flush=True)
+    if how == "dies":
+        os._exit(1)
+
+client = incumbent.Client(url)
+options = {"every": 100, "missed": "run_all", "missed_within": 1000, "fenced": True, "candidate": how}
+incumbent.recipes.blocking.Schedule(client, "s", wall=lambda: float(now), at_least_once=at_least_once == "True", **options).run(job)
+"""
+
+
+@pytest.mark.parametrize("at_least_once", [False, True])
+def test_each_tick_runs_once_and_a_run_of_the_earlier_release_clears_the_flag(tmp_path, at_least_once):
+    ticks = []
+
+    @contextmanager
+    def leading(how, now):
+        program = f"import incumbent.recipes.blocking{WORKER}"
+        command = [sys.executable, "-c", program, f"local://{tmp_path}", str(now), str(at_least_once), how]
+        env = released_env(OLD) if how == "old" else None
+        with subprocess.Popen(command, env=env, stdout=subprocess.PIPE) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+            ticks.extend(map(int, process.stdout.read().split()))
+
+    def last_run():
+        return [(job.last_run_ms, job.host, job.outcome, job.error) for job in operations.jobs()]
+
+    with incumbent.Client(tmp_path) as client:
+        operations = client.election("schedule/s").operations
+        with leading("new", 50):
+            until(last_run)
+        for now, how, outcome in ((100, "new", "succeeded"), (200, "old", None), (400, "new", "succeeded")):
+            with leading(how, now):
+                until(lambda: last_run() == [(now * 1000, how, outcome, None)])  # noqa: B023
+                time.sleep(0.2)  # the earlier release records a run before it begins
+        with leading("dies", 500) as process:
+            process.wait()
+        until(lambda: last_run()[0][2] == "unknown" or at_least_once)
+        with leading("old", 600):
+            until(lambda: last_run() == [(600_000, "old", None, None)])
+            time.sleep(0.2)
+        with leading("new", 650):
+            until(lambda: client.election("schedule/s").leader())
+            time.sleep(0.5)
+            assert last_run() == [(600_000, "old", None, None)]
+    assert ticks == [100, 200, 300, 400, 500, *[500] * at_least_once, 600]
