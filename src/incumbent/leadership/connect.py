@@ -26,6 +26,7 @@ from incumbent.errors import EngineUnavailable, InvalidInput, Unsupported
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.open_jobs import track_campaigns
 from incumbent.leadership.campaign.preference import Preference
+from incumbent.leadership.campaign.shutdown import record_closing
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.pool import SessionPool
 from incumbent.leadership.core.seen_tokens import SeenTokens, seen_at
@@ -448,6 +449,7 @@ async def _close(context: ClientContext, open_campaigns: set[CampaignRun], stack
     """
     context.closed = True
     campaigns = tuple(open_campaigns)
+    record_closing(campaigns)
     for campaign in campaigns:
         campaign.end(Reason.CLOSED)
     try:

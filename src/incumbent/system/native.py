@@ -264,6 +264,12 @@ class ThreadOrGreenlet:
     def is_alive(self) -> bool:
         return self._thread.is_alive() if self._greenlet is None else not self._greenlet.dead
 
+    def quiet_exit(self) -> BaseException:
+        """Return the exception that ends it silently. gevent would pass a bare greenlet's SystemExit to the main one."""
+        is_bare = self._greenlet is not None and isinstance(self._thread, threading._DummyThread)  # noqa: SLF001
+        error: BaseException = _gevent().GreenletExit() if is_bare else SystemExit(0)
+        return error
+
     def dispatch(self, call: Callable[[], object]) -> None:
         """Call a short function in a new greenlet beside this one, or right here if this is a plain thread."""
         if self._link is None:

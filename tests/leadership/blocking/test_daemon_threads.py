@@ -1,9 +1,13 @@
 """A program may end while a daemon thread is in `run`."""
 
+import os
+
 import pytest
 
 import incumbent
+from tests.contrib.server import SRC
 from tests.engines import programs
+from tests.surroundings.programs import PACKAGES, installed
 
 pytestmark = pytest.mark.slow
 
@@ -46,3 +50,13 @@ def test_a_normal_exit_prints_no_traceback_and_leaves_the_election(form, tmp_pat
         assert ("stopped" in output) == (form == "service")
         assert not client.election("schedule/e").candidates()
         assert len(client.election("taken").candidates()) == 1
+
+
+@pytest.mark.linux
+def test_a_normal_exit_beside_a_greenlet_prints_nothing(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, [installed(PACKAGES), SRC])))
+    program = PROGRAM.replace(
+        "threading.Thread(target=lambda: {run}, daemon=True).start()", "gevent.spawn(lambda: {run})"
+    )
+    patched = "import gevent.monkey; gevent.monkey.patch_all()" + program.format(run=RUNS["between runs"])
+    assert programs.run(patched, f"local://{tmp_path}") == (0, "")

@@ -16,7 +16,7 @@ from tests.engines import programs
 from tests.examples import ROOT
 from tests.examples import programs as examples
 from tests.guardian.harness import PATIENCE_S, wait_until
-from tests.surroundings.programs import installed
+from tests.surroundings.programs import PACKAGES, installed
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
@@ -346,9 +346,29 @@ def loses_term(_, term):
 
 def fails_in_a_pool():
     say("started")
+    until_signalled()
+    raise KeyError
+
+def until_signalled():
     while not incumbent.leadership.campaign.shutdown.is_stopping():
         time.sleep(0.01)
-    raise KeyError
+
+def until_closed():
+    with contextlib.suppress(incumbent.LeadershipLost), client.lock("x") as term:
+        until_lost(term)
+
+def exits(term):
+    until_handover(term)
+    sys.exit(3)
+
+async def single_instance():
+    async with client.lock("x"):
+        await asyncio.gather(client.election("e").run_async(awaits_handover))
+
+async def awaits_handover(term):
+    term.handover_requested
+    say("started")
+    await term.wait_handover()
 
 def scheduler(job):
     from incumbent.contrib.apscheduler import BlockingScheduler
@@ -366,6 +386,21 @@ EXIT_CODES = {
         "threading.Thread(target=hold, args=[client.lock('x')], daemon=True).start(); time.sleep(999)",
     ),
     "lock in a thread that finishes": (0, "threading.Thread(target=until_stopped).start(); time.sleep(999)"),
+    "lock in a thread whose client is closed": (
+        143,
+        "with client: threading.Thread(target=until_closed).start(); time.sleep(999)",
+    ),
+    "lock around a run": (0, "with client.lock('x'): client.election('e').run(until_handover)"),
+    "acquired lock before a run": (0, "client.lock('x').acquire(); client.election('e').run(until_handover)"),
+    "lock around async runs": (0, "asyncio.run(single_instance())"),
+    "main code that ends during a job": (
+        143,
+        "def job(*_): say('started'); time.sleep(999)\nstart('a', daemon=True); until_signalled()",
+    ),
+    "work that exits with an error in a thread": (
+        1,
+        "threading.Thread(target=client.election('e').run, args=[exits]).start(); time.sleep(999)",
+    ),
     "one-off block": (143, "hold(client.election('e', one_off=True).campaign())"),
     "one-off run that loses its term": (143, "client.election('e', one_off=True).run(until_lost)"),
     "one-off run that returns": (0, "client.election('e', one_off=True).run(until_handover)"),
@@ -392,6 +427,34 @@ def test_the_exit_code_is_0_only_if_no_work_was_lost(form, running):
     with running(HEAD + WORK + program, grace=60 if form in EXIT_CODES else 2) as worker:
         worker.wait_for("started")
         assert worker.stop() == code, worker.lines
+
+
+GREENLET = """
+from gevent import monkey; monkey.patch_all()
+import gevent
+{HEAD}{FAILS}
+try:
+    with client:
+        gevent.spawn(run, "a").join()
+finally:
+    gevent.sleep(0.1)
+    say("cleaned up")
+"""
+
+
+def test_a_job_that_fails_in_a_greenlet_gives_1_after_the_programs_clean_up(running, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, [installed(PACKAGES), SRC])))
+    with running(GREENLET.format(HEAD=HEAD, FAILS=FAILS)) as worker:
+        worker.wait_for("started")
+        assert worker.stop() == 1
+    assert worker.lines[-2:] == ["cleaned up", "exited"]
+
+
+def test_a_file_is_flushed_although_the_exit_code_changes_after_the_main_code(running, tmp_path):
+    with running(HEAD + FAILS + "start('a'); file = open('unflushed', 'w'); file.write('data')") as worker:
+        worker.wait_for("started")
+        assert worker.stop() == 1
+    assert (tmp_path / "unflushed").read_text() == "data"
 
 
 def test_a_lock_that_the_exit_cuts_off_is_named_in_the_log(running):

@@ -108,8 +108,8 @@ HUNG_WORKERS = (
     mutant(
         "a slow loop counts as hung",
         "leadership/hosts/blocked_loops",
-        "if is_hung and idle",
-        "if idle",
+        "SLOW_FACTOR * self._ping.longest_delay_s",
+        "0",
         LOOPS,
     ),
     mutant("a loop stays slow for ever", "system/loop_ping", "maxlen=DELAYS_MAX", "", LOOPS),
@@ -144,9 +144,23 @@ HUNG_WORKERS = (
     mutant(
         "a stop loses its exit code after the main thread's end",
         "leadership/campaign/shutdown",
-        "if exit_code and threads:",
-        "if False:",
+        "force_exit_code(exit_code)",
+        "pass",
         f"{SHUTDOWN}test_the_exit_code_reports_a_failed_job_wherever_it_runs[ended main thread]",
+    ),
+    mutant(
+        "a stop reports success although the main code has ended during a job",
+        "leadership/campaign/shutdown",
+        "atexit.register(_record_unfinished_work)",
+        "pass",
+        f"{SHUTDOWN}test_the_exit_code_is_0_only_if_no_work_was_lost[main code that ends during a job]",
+    ),
+    mutant(
+        "a stop reports success although closing has ended a block",
+        "leadership/connect",
+        "    record_closing(campaigns)\n",
+        "",
+        f"{SHUTDOWN}test_the_exit_code_is_0_only_if_no_work_was_lost[lock in a thread whose client is closed]",
     ),
     mutant(
         "a shutdown doesn't wait for jobs",

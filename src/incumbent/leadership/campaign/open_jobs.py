@@ -7,14 +7,16 @@ handler calls these functions, so they take no lock.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Final
 from weakref import WeakValueDictionary
 
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.hosts.block import Block
+from incumbent.leadership.hosts.entered_holds import all_running_holds
 
 _clusters: Final = WeakValueDictionary[int, set[CampaignRun]]()
+_excused: Final = list[Block]()
 
 
 def track_campaigns(open_campaigns: set[CampaignRun]) -> None:
@@ -27,13 +29,23 @@ def forget_campaigns() -> None:
     _clusters.clear()
 
 
+def excuse_enclosing_blocks() -> None:
+    """Call this in a `run` that has stopped. A lock around it, as for a single instance, has no other work to lose."""
+    _excused.extend(hold._block for hold in all_running_holds())  # noqa: SLF001
+
+
 def running_blocks() -> list[tuple[str, Block]]:
     """Return each block with the name that it holds."""
+    return [found for reference in _clusters.valuerefs() for found in blocks_of(reference() or ())]
+
+
+def blocks_of(campaigns: Iterable[CampaignRun]) -> list[tuple[str, Block]]:
     found = []
-    for reference in _clusters.valuerefs():
-        for campaign in tuple(reference() or ()):
-            if campaign.is_one_off:
-                found += [(campaign.election, block) for block in campaign.running_blocks()]
+    for campaign in tuple(campaigns):
+        if campaign.is_one_off:
+            found += [
+                (campaign.election, block) for block in campaign.running_blocks() if block not in _excused
+            ]
     return found
 
 

@@ -19,14 +19,15 @@ import sys
 import threading
 import weakref
 from asyncio import events
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterable
 from contextlib import suppress
 from types import FrameType
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, TypeVar
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import Unsupported
 from incumbent.leadership.campaign import open_jobs
+from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.hosts.body import BlockFailed, WorkEnded
 from incumbent.leadership.hosts.calling_thread import exit_other_threads
@@ -37,9 +38,9 @@ from incumbent.leadership.support.environment import log, log_aside
 from incumbent.leadership.term import Term, body_of, notice_of
 from incumbent.system import native
 from incumbent.system.background_thread import BackgroundThread
+from incumbent.system.exit_code import force_exit_code
 from incumbent.system.fork import call_in_child
 from incumbent.system.portal import Portal
-from incumbent.system.unmocked import Thread
 
 T = TypeVar("T")
 
@@ -107,10 +108,33 @@ def _record_cut_off_job() -> None:
 
 def code_of_immediate_exit(own: Term) -> int:
     """Return the exit code of a stop that ends the whole process now, together with this term."""
-    has_other_work = any(run.is_working and run.delays_exit and run.term is not own for run in _live_runs())
-    if has_other_work or open_jobs.running_blocks():
-        _record_cut_off_job()
+    _record_unfinished_work(apart_from=own)
     return _shutdown.exit_code
+
+
+def _record_unfinished_work(apart_from: Term | None = None) -> None:
+    """The process is about to end."""
+    if not is_stopping():
+        return
+    for run in _live_runs():
+        term = run.term
+        if term is not None and term is not apart_from and run.is_working and run.delays_exit:
+            _record_cut_off(term.election)
+    for name, _ in open_jobs.running_blocks():
+        _record_cut_off(name)
+
+
+def record_closing(campaigns: Iterable[CampaignRun]) -> None:
+    """A cluster is being closed, which ends the terms of its blocks."""
+    if is_stopping():
+        for name, _ in open_jobs.blocks_of(campaigns):
+            _record_cut_off(name)
+
+
+def _record_cut_off(name: str) -> None:
+    if not _shutdown.exit_code:
+        _report(logging.WARNING, "%s: the program exits after SIGTERM, although this is still held", name)
+    _record_cut_off_job()
 
 
 class Stopping(WorkEnded):
@@ -142,6 +166,7 @@ class StoppableRun:
                 return await self._until_stopped(campaigns)
             if self._context.loop is self.loop:
                 await self._context.history_writer.flush()  # the end of this loop would cancel its writes
+            open_jobs.excuse_enclosing_blocks()
             self._has_stopped = True
             never: asyncio.Future[T] = self.loop.create_future()
             _stopped.add(never)
@@ -156,7 +181,9 @@ class StoppableRun:
             async with waiting:
                 self._waiting = waiting
                 result = await campaigns
-        except (Stopping, BlockFailed):  # the second stands for SystemExit or Ctrl-C in the work
+        except (Stopping, BlockFailed) as ended:  # the second stands for SystemExit or Ctrl-C in the work
+            if ended.error is not None:
+                record_failed_job()
             raise
         except Exception as error:
             if not is_stopping():
@@ -236,6 +263,7 @@ class _Shutdown:
         self._grace_s = grace_s
         handle_sigterm(self._on_signal)
         if self._thread is None:
+            atexit.register(_record_unfinished_work)  # the main code may end by itself during the stop
             # Started now, because Python 3.12 starts none after the main thread has ended.
             self._thread = BackgroundThread("incumbent-shutdown", self._supervise)
 
@@ -249,6 +277,7 @@ class _Shutdown:
         """The first loss decides, because work that was cut off often fails too."""
         if self.is_requested and not self.exit_code:
             self.exit_code = exit_code
+            force_exit_code(exit_code)  # the program may end without our SystemExit, or be raising it already
 
     def _on_signal(self, _signal: int, _frame: FrameType | None) -> None:
         if self._may_exit:
@@ -323,33 +352,14 @@ def _raise_exit() -> None:
         loops.add(main_loop)
     for name, block in open_jobs.running_blocks():
         if not open_jobs.can_finish(block, loops):
-            _record_cut_off_job()
-            _report(logging.WARNING, "%s: the program exits after SIGTERM, although this is still held", name)
+            _record_cut_off(name)
     exit_code = _shutdown.exit_code
-    threads = [
-        each for each in threading.enumerate() if not each.daemon and each is not threading.main_thread()
-    ]
     for loop in loops:
         with suppress(RuntimeError):  # it is closed
             loop.call_soon_threadsafe(sys.exit, exit_code)
     exit_other_threads()
-    if main_loop is not None:
-        return
-    if not _has_main_code_ended():
+    if main_loop is None and not _has_main_code_ended():
         sys.exit(exit_code)
-    if exit_code and threads:  # without any, Python is already calling the exit handlers
-        _finish_exit(exit_code, threads)
-
-
-def _finish_exit(exit_code: int, threads: list[Thread]) -> NoReturn:
-    """Once the main code has ended, Python ignores SystemExit. So take the remaining steps of its exit here."""
-    for thread in threads:
-        thread.join()
-    atexit._run_exitfuncs()  # noqa: SLF001  - `multiprocessing` calls it too
-    for stream in (sys.stdout, sys.stderr):
-        with suppress(AttributeError, OSError, ValueError):  # it is missing, broken or closed
-            stream.flush()
-    os._exit(exit_code)
 
 
 def _has_main_code_ended() -> bool:

@@ -63,7 +63,7 @@ class CallingThread:
         finally:
             _serving.pop(self, None)
         if self.must_exit:  # the job has ended during one of the functions
-            raise SystemExit(0)
+            raise self.thread.quiet_exit()
         try:
             return job.result()
         except BlockFailed:
@@ -77,7 +77,7 @@ class CallingThread:
         while not job.has_ended:
             job.wait(lambda: self._calls or exits())
             if exits():
-                raise SystemExit(0)
+                raise self.thread.quiet_exit()
             if self._calls:
                 call = self._calls[0]
                 if call.has_begun or (is_stopping and not call.cleans_up):

@@ -45,6 +45,10 @@ def running_holds(key: Key) -> list[Any]:
     return holds
 
 
+def all_running_holds() -> list[Any]:
+    return [hold for key in _entered.get(NONE_ENTERED) for hold in running_holds(key)]
+
+
 def _without_finished(entered: dict[Key, References]) -> dict[Key, References]:
     remaining = {}
     for key, references in entered.items():
