@@ -103,6 +103,7 @@ groups:
           or (
             sum by (election, job_id) (increase(incumbent_job_runs_total{outcome="failed"}[30m]))
             / sum by (election, job_id) (increase(incumbent_job_runs_total[30m])) > 0.25
+            and sum by (election, job_id) (increase(incumbent_job_runs_total{outcome="failed"}[30m])) > 1.5
           )
         for: 10m
         labels:

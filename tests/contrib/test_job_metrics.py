@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 import incumbent
 from incumbent.contrib import job_leader, scheduler_report
-from incumbent.contrib.apscheduler import BlockingScheduler
+from incumbent.contrib.apscheduler import BlockingScheduler, dispatch
 from incumbent.contrib.job_metrics import JOB_LABELS_MAX
 from incumbent.contrib.prometheus import instrument
 from incumbent.contrib.pytest import election_engine
@@ -477,3 +477,24 @@ def test_a_task_that_beat_cannot_send_is_failing_until_it_is_sent(registry, beat
     assert beats.run(HOUR) == ["a"]
     until(lambda: job.failing() == 0 and jobs_at(election_engine.url)["a"].error is None)
     until(lambda: job.runs() == {"failed": 1, "sent": 1})
+
+
+def divide_by_zero():
+    return 1 / 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("change", ["remove_job", "pause_job"])
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_failed_daily_job_is_no_problem_once_it_is_not_scheduled(
+    registry, new, election_engine, monkeypatch, shared, change
+):
+    monkeypatch.setattr(dispatch, "FAILED_JOBS_CHECK_S", 0)
+    scheduler = leading(new(shared=shared))
+    scheduler.add_job(divide_by_zero, "interval", days=1, id="a", next_run_time=datetime.now(UTC))
+    job = Job(registry, "jobs", "a")
+    until(job.failing)
+    until(lambda: jobs_at(election_engine.url)["a"].error)
+    monkeypatch.setattr(dispatch, "STARTUP_S", 0)
+    getattr(scheduler, change)("a")
+    until(lambda: job.failing() == 0 and jobs_at(election_engine.url)["a"].error is None)

@@ -1,12 +1,14 @@
 """Celery beat and APScheduler record the host and the next run of each job, for `incumbent list`."""
 
 import asyncio
+import queue
 import sys
 import threading
 import time
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from apscheduler.events import EVENT_JOB_ERROR, EVENT_JOB_EXECUTED
 from apscheduler.executors.pool import ThreadPoolExecutor
 from celery.schedules import crontab, schedule
 
@@ -133,27 +135,58 @@ async def test_apscheduler_lists_how_each_run_has_ended(election_engine):
 
 
 @pytest.mark.slow
-def test_an_apscheduler_job_is_running_until_the_last_of_its_instances_has_ended(election_engine):
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)], ids=["in order", "the later one first"])
+def test_the_later_of_two_overlapping_runs_decides_the_outcome(election_engine, order):
     runs = []
+    ended = queue.Queue()
     scheduler = BackgroundScheduler(election_engine.url, "jobs", ttl=600, timezone=UTC)
 
     def job():
         runs.append(released := threading.Event())
-        if len(runs) == 2:
+        is_second = len(runs) == 2
+        if is_second:
             scheduler.reschedule_job("a", trigger="interval", hours=1)
         released.wait(30)
+        assert not is_second
 
     scheduler.add_job(job, "interval", seconds=1, id="a", max_instances=2, misfire_grace_time=None)
+    scheduler.add_listener(ended.put, EVENT_JOB_EXECUTED | EVENT_JOB_ERROR)
     scheduler.start()
     try:
         until(lambda: len(runs) == 2)
-        runs[0].set()
-        time.sleep(0.5)
-        assert jobs_at(election_engine.url)["a"].outcome in ("running", "skipped")
-        runs[1].set()
-        until(lambda: jobs_at(election_engine.url)["a"].outcome == "succeeded")
+        for number in order:
+            runs[number].set()
+            ended.get(timeout=30)
+            time.sleep(0.3)  # until it would have been saved
+            expected = "failed" if runs[1].is_set() else "running"
+            until(lambda: jobs_at(election_engine.url)["a"].outcome == expected)  # noqa: B023
     finally:
         scheduler.shutdown()
+
+
+@pytest.mark.slow
+async def test_a_thread_of_the_asyncio_scheduler_records_its_end_during_the_shutdown(election_engine):
+    began = threading.Semaphore(0)
+
+    def job(divisor):
+        began.release()
+        until(lambda: not scheduler.running)
+        time.sleep(0.3)
+        return 1 / divisor
+
+    scheduler = AsyncIOScheduler(election_engine.url, "jobs", ttl=600, timezone=UTC)
+    options = {"hours": 1, "next_run_time": datetime.now(UTC), "misfire_grace_time": None}
+    for divisor in (0, 1):
+        scheduler.add_job(job, "interval", [divisor], id=str(divisor), **options)
+    scheduler.start()
+    await asyncio.to_thread(lambda: [began.acquire(timeout=30) for _ in range(2)])
+    await asyncio.to_thread(scheduler.shutdown)
+    await asyncio.to_thread(scheduler._leader.close)
+    jobs = await asyncio.to_thread(jobs_at, election_engine.url)
+    assert [(job.outcome, job.error) for job in jobs.values()] == [
+        ("failed", "ZeroDivisionError"),
+        ("succeeded", None),
+    ]
 
 
 def test_a_predecessors_open_run_stays_unknown_until_a_run_ends():
@@ -166,10 +199,41 @@ def test_a_predecessors_open_run_stays_unknown_until_a_run_ends():
     two.load(one.dump(1 << 18))
     assert outcome() == ("unknown", "unknown")
     two.begin({"a": LastTick(50.0, "", "host-2", 99.0)})
-    two.set_error("a", OVERLAP)
+    two.overlap("a", runs_here=False)
+    assert outcome() == ("unknown", "unknown")
+    two.begin({"a": LastTick(99.0, "", "host-2", 150.0)})
     assert outcome() == ("running", "unknown")
-    two.finish("a", None, 1.0)
+    two.end_run("a", 99.0, None, 1.0)
     assert outcome() == ("succeeded", None)
+
+
+def test_a_run_that_prevents_later_ticks_stays_the_last_run():
+    def listed():
+        (job,) = read_jobs({CELL: record.dump(1 << 18)}, (), 25_000, QueueHead(9, "host"))
+        return job.last_run_ms, job.outcome, job.error, job.duration_ms
+
+    record = TickRecord("e", tuple)
+    record.begin({"a": LastTick(1.0, "", "host", 10.0)})
+    for at in (10.0, 20.0):
+        record.begin({"a": LastTick(at, "", "host", at + 10)})
+        record.overlap("a", runs_here=True)
+    assert listed() == (1000, "running", OVERLAP, 24_000)
+    record.end_run("a", 1.0, None, 24.5)
+    assert listed() == (1000, "succeeded", None, 24_500)
+
+
+@pytest.mark.parametrize(
+    ("is_started", "expected"), [(True, (10_000, "running")), (False, (1000, "succeeded"))]
+)
+def test_a_run_that_ends_while_the_next_is_being_recorded_is_not_mistaken_for_it(is_started, expected):
+    record = TickRecord("e", tuple)
+    record.begin({"a": LastTick(1.0, "", "host", 10.0)})
+    record.begin({"a": LastTick(10.0, "", "host", 20.0)})
+    record.end_run("a", 1.0, None, 9.0)
+    if not is_started:
+        record.overlap("a", runs_here=True)
+    (job,) = read_jobs({CELL: record.dump(1 << 18)}, (), 11_000, QueueHead(9, "host"))
+    assert (job.last_run_ms, job.outcome, job.error) == (*expected, None)
 
 
 @pytest.mark.slow

@@ -119,6 +119,8 @@ CASES = {
         'incumbent_job_failing{election="bad",instance="successor"}': "0x11 1x9",
         'incumbent_job_failing{election="repaired"}': "1x15 0x5",
         'incumbent_job_failing{election="one-cut-run"}': "0x14 1x6",
+        'incumbent_job_runs_total{election="repeated",outcome="failed"}': "0x4 1x15",
+        'incumbent_job_runs_total{election="repeated",outcome="succeeded"}': "0x4 1x15",
         'incumbent_job_runs_total{election="rarely",outcome="failed"}': "0+1x20",
         'incumbent_job_runs_total{election="rarely",outcome="succeeded"}': "0+59x20",
     },

@@ -332,15 +332,30 @@ class JobLeader:
             for job in jobs:
                 self._record.undo(job)
 
-    def done(self, job: str, error: str | None = None, took: float | None = None) -> None:
+    def done(self, job: str, error: str | None = None) -> None:
         """Mark the job's last tick as finished, so that it is not reported as lost. Does not wait."""
         record_end_of_job(error)
-        self._finished.append(partial(self._record.finish, job, error, took))
+        self._finished.append(partial(self._record.finish, job, error))
 
-    def set_error(self, job: str, error: str | None) -> None:
-        """Report the end of one run, or that it could not start, while another is still going. Does not wait."""
+    def run_ended(self, job: str, due: float, error: str | None, *, took: float) -> None:
+        """Like `done`, for a run that may have outlasted the start of a later tick."""
         record_end_of_job(error)
-        self._finished.append(partial(self._record.set_error, job, error))
+        self._finished.append(partial(self._record.end_run, job, due, error, took))
+
+    def overlapped(self, job: str, *, runs_here: bool) -> None:
+        """Report that a tick of the latest `begin_all` didn't start, because an earlier run is going. Does not wait."""
+        self._finished.append(partial(self._record.overlap, job, runs_here=runs_here))
+
+    def failed_jobs(self) -> list[str]:
+        """Return the jobs with an error that are expected to run again."""
+        last = self._record.last
+        return [
+            job for job in self._record.errors.copy() if (tick := last.get(job)) and tick.next is not None
+        ]
+
+    def expect_no_run(self, job: str) -> None:
+        """Report that the job was removed or paused. Does not wait."""
+        self._finished.append(partial(self._record.expect_no_run, job))
 
     def _collect_finished(self) -> None:
         while self._finished:

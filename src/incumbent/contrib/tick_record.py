@@ -10,6 +10,7 @@ The cell is a JSON object:
   began it, and when its next tick is due. Either may be null.
 - `errors`, for listings: for each job whose last run is not known to have succeeded, its `ScheduledJob.error`.
 - `took`, for listings: for each entry of `last`, the seconds from the submission of its run to its end, or null.
+- `ran`, for listings: for each job whose last tick was skipped because of an earlier run, when that run was due.
 
 Version 0.2.0 reads the first two keys and drops the others when it writes, so those are optional.
 """
@@ -49,6 +50,12 @@ class LastTick(NamedTuple):
     host: str | None = None
     next: float | None = None
     took: float | None = None
+    ran: float | None = None
+
+    @property
+    def run_at(self) -> float:
+        """When the last run that really began was due."""
+        return self.at if self.ran is None else self.ran
 
 
 class TickRecord:
@@ -89,7 +96,7 @@ class TickRecord:
             dues = content.get("next", unknown)
             details = zip(schedules, hosts, dues, content.get("took", unknown), strict=True)
             self.last = {
-                job: LastTick(at, *detail)
+                job: LastTick(at, *detail, ran=content.get("ran", {}).get(job))
                 for (job, at), detail in zip(content["last"].items(), details, strict=True)
             }
             self._open, self.errors = set(content["open"]), content.get("errors", {})
@@ -137,6 +144,27 @@ class TickRecord:
                 self.last[job] = tick._replace(next=None)
                 self.unsaved = True
 
+    def expect_no_run(self, job: str) -> None:
+        if job in self.last:
+            self.last[job] = self.last[job]._replace(next=None)
+            self.unsaved = True
+
+    def overlap(self, job: str, *, runs_here: bool) -> None:
+        """The job's tick of the latest `begin` didn't start, so the run that has prevented it stays its last one."""
+        if job not in self.last:
+            return
+        previous = self._previous.get(job)
+        if previous is not None:
+            self.last[job] = self.last[job]._replace(
+                host=previous.host, took=previous.took, ran=previous.run_at
+            )
+        has_ended = self.last[job].took is not None  # just after the executor rejected this tick
+        if has_ended or not runs_here:
+            self._open.discard(job)
+        if not has_ended:
+            self.errors.setdefault(job, OVERLAP)  # it is no fault, so it must not hide one
+        self.unsaved = True
+
     def undo(self, job: str) -> None:
         """Take back the job's tick, if it is from the latest `begin`."""
         if job in self._previous:
@@ -146,18 +174,26 @@ class TickRecord:
             self._open.discard(job)
             self.unsaved = True
 
-    def finish(self, job: str, error: str | None = None, took: float | None = None) -> None:
+    def end_run(self, job: str, due: float, error: str | None, took: float) -> None:
+        """Only the run that began last decides the outcome. While that is going, an earlier one counts as the previous run."""
+        tick = self.last.get(job)
+        if tick is not None and tick.run_at == due:
+            self.last[job] = tick._replace(took=took)
+            self.unsaved = True
+            self.finish(job, error)
+        elif job in self._open:
+            self._set_error(job, error)
+            previous = self._previous.get(job)
+            if previous is not None and previous.run_at == due:  # for `overlap` and `undo`
+                self._previous[job] = previous._replace(took=took)
+
+    def finish(self, job: str, error: str | None = None) -> None:
         if job in self._open:
             self._open.remove(job)
             self.unsaved = True
-        if job in self.last and took is not None:
-            self.last[job] = self.last[job]._replace(took=took)
-            self.unsaved = True
-        self.set_error(job, error)
+        self._set_error(job, error)
 
-    def set_error(self, job: str, error: str | None) -> None:
-        if error == OVERLAP and job in self.errors:
-            return  # it is no fault, so it must not hide one
+    def _set_error(self, job: str, error: str | None) -> None:
         if job in self.last and error != self.errors.get(job):
             self.errors.pop(job, None)
             if error is not None:
@@ -216,6 +252,8 @@ class TickRecord:
             content |= {"hosts": list(hosts), "next": [tick.next for tick in ticks]}
             if any(tick.took is not None for tick in ticks):
                 content["took"] = [tick.took for tick in ticks]
+            if ran := {job: tick.ran for job, tick in self.last.items() if tick.ran is not None}:
+                content["ran"] = ran
             if self.errors:
                 content["errors"] = self.errors
         return json.dumps(content, separators=(",", ":")).encode()

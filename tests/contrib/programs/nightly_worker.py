@@ -32,3 +32,4 @@ options = {"progress_timeout": 2, "on_stuck": "exit"} if NAME == "hangs" else {}
 schedule = client.schedule(NAME, at=daily, on_error="log", **options)
 incumbent.stop_on_sigterm(grace=4)
 threading.Thread(target=schedule.run, args=[job]).start()
+threading.Event().wait()

@@ -389,8 +389,8 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a tick that was not marked is started all the same",
         SCHEDULE,
-        "        if recorded is not None:\n",
-        "        if True:\n",
+        "        if recorded is not None:\n            runs.began",
+        "        if True:\n            runs.began",
         (suite(OF_SCHEDULE),),
     ),
     Mutant(

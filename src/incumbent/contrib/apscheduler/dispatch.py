@@ -37,7 +37,7 @@ from apscheduler.util import check_callable_args
 from incumbent.client import DEFAULT_TTL, Client
 from incumbent.contrib.apscheduler import forks
 from incumbent.contrib.apscheduler.job_ids import describe_arguments, has_default_id
-from incumbent.contrib.apscheduler.run_ends import SubmittedRuns, error_in
+from incumbent.contrib.apscheduler.run_ends import SubmittedRuns, due_in, error_in
 from incumbent.contrib.apscheduler.stored_jobs import UnloadableJob, copy_job, keep_unloadable_jobs
 from incumbent.contrib.apscheduler.triggers import DateRanges, describe, is_one_off, run_after
 from incumbent.contrib.job_leader import Deployed, JobLeader
@@ -46,7 +46,6 @@ from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, LeadershipLost
 from incumbent.leadership.hosts.body import error_of
 from incumbent.leadership.reasons import Reason
-from incumbent.leadership.reports.scheduled import OVERLAP
 from incumbent.leadership.term import Term
 from incumbent.system import callbacks, native
 from incumbent.system.unmocked import daemon_thread
@@ -58,6 +57,8 @@ POLL_S: Final = 1.0
 """How often the leader looks for jobs that other processes have added or changed."""
 FAILURES_MAX: Final = 3
 """The leader resigns after this many failed passes in a row."""
+FAILED_JOBS_CHECK_S: Final = 10.0
+"""How often the leader checks that the jobs whose last run has failed are still scheduled."""
 STARTUP_S: Final = 10.0
 """For this long after `start`, a program is assumed to be setting up the jobs that every process has."""
 HAND_OVER_AGAIN_S: Final = 60.0
@@ -133,8 +134,8 @@ class DispatchingScheduler(BaseScheduler):
         self._startup_ids = set[str]()
         self._overrides = dict[str, Override]()
         self._schedules = dict[str, tuple[Any, str]]()  # trigger and description of each job in memory
-        self._running_keys = dict[str, str]()  # by job id, where the key in the record differs from it
         self._submitted = SubmittedRuns()
+        self._failures_checked_s = -math.inf
         self._ranges = DateRanges()
         self._declared = dict[tuple[str, str], Any]()  # by store and id: the stored jobs that `start` wrote
         self._version = ""
@@ -213,7 +214,6 @@ class DispatchingScheduler(BaseScheduler):
     def _on_forked(self, *, campaign: bool) -> None:
         """Become a standby in a child process, which has none of the parent's threads."""
         self._leader, self._event = self._new_leader(), threading.Event()
-        self._running_keys.clear()
         self._submitted = SubmittedRuns()
         if not campaign or self._ended_by:
             self._campaign = None
@@ -246,13 +246,12 @@ class DispatchingScheduler(BaseScheduler):
                 logger.exception("the job %s failed", job_id)
                 event.code, event.exception, event.retval, event.traceback = EVENT_JOB_ERROR, error, None, ""
         result = args[0] if args else None
-        key = self._running_keys.pop(job_id, job_id)
-        took_s = self._submitted.end(key, result)
-        if self._submitted.has_any(key):
-            self._leader.set_error(key, error_in(result))
-        else:
-            self._leader.done(key, error_in(result), took_s)
+        self._end_run(job_id, due_in(result), error_in(result))
         report(job_id, *args, **kwargs)
+
+    def _end_run(self, job_id: str, due: datetime | None, error: str | None) -> None:
+        if (run := self._submitted.take(job_id, due)) is not None:
+            self._leader.run_ended(run.key, run.due, error, took=round(time.monotonic() - run.since_s, 2))
 
     def _on_elected(self) -> None:
         self._needs_catch_up, self._failures = True, 0
@@ -323,6 +322,7 @@ class DispatchingScheduler(BaseScheduler):
             if is_complete and not errors:
                 self._checked_at = now.timestamp()
                 self._leader.caught_up(self._checked_at)
+                self._forget_removed_failures()
             for event in events:
                 self._leader.progress()
                 self._dispatch_event(event)
@@ -337,6 +337,18 @@ class DispatchingScheduler(BaseScheduler):
             # Those jobs stay due, so the store's own result would cause a busy loop.
             soon = store.get_due_jobs(datetime.now(self.timezone) + timedelta(seconds=POLL_S))
             return next((job.next_run_time for job in soon if not self._why_unrunnable(job)), None)
+
+    def _forget_removed_failures(self) -> None:
+        """A failed job that was removed or paused, by any process, would stay a problem until its next run was due."""
+        if self._is_starting_up() or time.monotonic() < self._failures_checked_s + FAILED_JOBS_CHECK_S:
+            return
+        self._failures_checked_s = time.monotonic()
+        for job_id in self._leader.failed_jobs():
+            self._leader.progress()
+            with suppress(Exception):  # the next pass reports a store that fails
+                job = self.get_job(job_id)
+                if job is None or job.next_run_time is None:
+                    self._leader.expect_no_run(job_id)
 
     def _last_run(self, job: Any) -> float | None:
         """Return the job's last recorded run, unless its trigger was edited since."""
@@ -529,14 +541,12 @@ class DispatchingScheduler(BaseScheduler):
         return _Due(job, key, schedule, times, new_times)
 
     def _submit(self, alias: str, job: Any, due: _Due, events: list[Any]) -> None:
-        if due.key != job.id:
-            self._running_keys[job.id] = due.key
         try:
-            with self._submitted.adding(due.key, due.new_times[-1]):
+            with self._submitted.adding(job.id, due.key, due.new_times[-1]):
                 self._executors[job.executor].submit_job(self._for_executor(job, due), due.new_times)
         except MaxInstancesReachedError:
             runs_here = self._executors[job.executor]._instances.get(job.id)
-            (self._leader.set_error if runs_here else self._leader.done)(due.key, OVERLAP)
+            self._leader.overlapped(due.key, runs_here=bool(runs_here))
             self._logger.warning(
                 'Execution of job "%s" skipped: maximum number of running instances reached (%d)',
                 job,
@@ -544,7 +554,6 @@ class DispatchingScheduler(BaseScheduler):
             )
             events.append(JobSubmissionEvent(EVENT_JOB_MAX_INSTANCES, job.id, alias, due.new_times))
         except Exception as error:
-            self._running_keys.pop(job.id, None)
             if str(error).startswith("cannot schedule new futures"):  # the pool or Python is shutting down
                 self._leader.undo(due.key)
                 raise

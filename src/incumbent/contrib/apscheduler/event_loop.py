@@ -23,6 +23,7 @@ from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.util import iscoroutinefunction_partial
 
 from incumbent.contrib.apscheduler.dispatch import POLL_S, DispatchingScheduler
+from incumbent.contrib.apscheduler.run_ends import job_error
 from incumbent.contrib.job_leader import STEP_S_MAX
 from incumbent.system.unmocked import daemon_thread
 
@@ -109,16 +110,20 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
         return []
 
     def _for_executor(self, job: Any, due: Any) -> Any:
-        copy, in_threads, leader = super()._for_executor(job, due), self._in_threads, self._leader
+        copy, in_threads = super()._for_executor(job, due), self._in_threads
         function = copy.func
 
         def run(*args: Any, **kwargs: Any) -> Any:
             in_threads.append(job.id)
+            error = None
             try:
                 return function(*args, **kwargs)
+            except BaseException as raised:
+                error = job_error(raised)
+                raise
             finally:
                 if not self.running:
-                    leader.done(due.key)
+                    self._end_run(job.id, due.new_times[-1], error)
                 in_threads.remove(job.id)
 
         on_loop = isinstance(self._executors[job.executor], AsyncIOExecutor)

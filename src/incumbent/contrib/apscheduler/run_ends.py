@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
@@ -26,6 +27,11 @@ def error_in(result: Any) -> str | None:
     return MISFIRED if result[-1].code == EVENT_JOB_MISSED else job_error(result[-1].exception)
 
 
+def due_in(result: Any) -> datetime | None:
+    due: datetime | None = result[-1].scheduled_run_time if isinstance(result, list) and result else None
+    return due
+
+
 def job_error(exception: BaseException | None) -> str | None:
     """APScheduler treats `sys.exit` in a job as an error, whatever its code."""
     if isinstance(exception, SystemExit) and exception.code in (None, 0):
@@ -33,38 +39,44 @@ def job_error(exception: BaseException | None) -> str | None:
     return run_error(exception)
 
 
+@dataclass(eq=False, slots=True)
+class SubmittedRun:
+    key: str  # of its entry in the record, which differs from the job's id if that has been used before
+    due: float
+    since_s: float = field(default_factory=time.monotonic)
+
+
 class SubmittedRuns:
-    """When each unfinished run was submitted, by the job's key in the record. Thread-safe."""
+    """The unfinished runs of each job, oldest first. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = native.new_rlock()  # a signal handler can end runs
-        self._since_s = dict[str, dict[float, float]]()  # by the time at which the run was due
+        self._runs = dict[str, list[SubmittedRun]]()
 
     @contextmanager
-    def adding(self, key: str, due: datetime) -> Iterator[None]:
+    def adding(self, job_id: str, key: str, due: datetime) -> Iterator[None]:
         """Surround the submission, during which the run may already end."""
+        run = SubmittedRun(key, due.timestamp())
         with self._lock:
-            self._since_s.setdefault(key, {})[due.timestamp()] = time.monotonic()
+            self._runs.setdefault(job_id, []).append(run)
         try:
             yield
         except BaseException:
-            self._remove(key, due.timestamp())
+            self._remove(job_id, run)
             raise
 
-    def end(self, key: str, result: Any) -> float | None:
-        """Return the run's seconds. A result without events counts for the oldest run."""
-        due = result[-1].scheduled_run_time.timestamp() if isinstance(result, list) and result else None
-        since_s = self._remove(key, due)
-        return None if since_s is None else round(time.monotonic() - since_s, 2)
+    def take(self, job_id: str, due: datetime | None) -> SubmittedRun | None:
+        """Remove the run that was due then, or else the oldest."""
+        with self._lock:
+            runs = self._runs.get(job_id, [])
+            matching = [run for run in runs if due is None or run.due == due.timestamp()]
+            if not matching:
+                return None
+            self._remove(job_id, matching[0])
+            return matching[0]
 
-    def has_any(self, key: str) -> bool:
-        return key in self._since_s
-
-    def _remove(self, key: str, due: float | None) -> float | None:
-        with self._lock, suppress(KeyError):
-            runs = self._since_s[key]
-            since_s = runs.pop(due if due in runs and due is not None else min(runs))
-            if not runs:
-                del self._since_s[key]
-            return since_s
-        return None
+    def _remove(self, job_id: str, run: SubmittedRun) -> None:
+        with self._lock:
+            remaining = [each for each in self._runs.pop(job_id, ()) if each is not run]
+            if remaining:
+                self._runs[job_id] = remaining

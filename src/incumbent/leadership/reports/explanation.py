@@ -168,6 +168,8 @@ def describe_reason(reason: str) -> str:
 
 def describe_run(job: ScheduledJob) -> str:
     """Return what follows "The last run", such as "succeeded after 1.5 s", or "" if nothing is known."""
+    if job.outcome == RunOutcome.RUNNING and job.error == OVERLAP:
+        return "is running, and a later one was skipped because of it"
     if job.outcome == RunOutcome.RUNNING and job.error:
         return f"is running, but the previous one {_describe_outcome(outcome_of(job.error), job.error)}"
     if job.outcome == RunOutcome.RUNNING:

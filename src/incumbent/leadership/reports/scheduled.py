@@ -82,10 +82,10 @@ class ScheduledJob:
     overdue: bool | None  #: Whether the job has not run although it was due.
     error: str | None = None
     """Why the last run is not known to have succeeded: the exception's type, ``"exit code N"``, why its term ended,
-    ``"cancelled"``, ``"missed"`` or ``"unknown"``. During a run, this is about the previous one."""
+    ``"cancelled"``, ``"missed"`` or ``"unknown"``. During a run, this is about the previous one, or one that it has prevented."""
     outcome: str | None = None
     """``running``, ``succeeded``, ``failed``, ``interrupted``, ``skipped``, or ``unknown`` if its end was not recorded.
-    None before the first run, for a task that Celery beat has sent, and for a run of an earlier release."""
+    None before the first run, for a task that Celery beat has sent, and if an earlier release recorded no end."""
     duration_ms: int | None = None  #: How long the last run took, or has been running.
 
     def __setstate__(self, state: Sequence[object]) -> None:
@@ -142,6 +142,7 @@ class _SchedulerCell(msgspec.Struct):
     took: list[float | None] = []
     hosts: list[str] = []
     errors: dict[str, str] = {}
+    ran: dict[str, float] = {}  # replaces a tick that was skipped because of that run
 
 
 def read_jobs(
@@ -238,7 +239,8 @@ class _JobReader(NamedTuple):
         for entry, due, by, took_s in details:
             if entry is None:
                 return
-            name, at = entry
+            name = entry[0]
+            at = ticks.ran.get(name, entry[1])
             error = ticks.errors.get(name)
             # Celery beat also records when a task was added, without a host.
             has_run = by is not None or not ticks.by
@@ -246,7 +248,7 @@ class _JobReader(NamedTuple):
             is_hosts_term = self.head is not None and job.host in (self.head.candidate, None)
             if name in ticks.open and not is_hosts_term:
                 job = _ended(job, NOT_KNOWN, None)
-            elif name in ticks.open and error != OVERLAP:
+            elif name in ticks.open:
                 job = self._running(job, at, error)
             elif error is not None or took_s is not None:
                 job = _ended(job, error, took_s)
