@@ -10,6 +10,7 @@ from incumbent.engines.cluster.layout import groups_range, member_key
 from incumbent.errors import OutcomeUnknown
 from incumbent.ids import Index, LeaseId
 from incumbent.kv.api import LeaseGrant, PutKey, Range, ReportDigest
+from incumbent.net.dialing import NEXT_ADDRESS_S
 from incumbent.net.tls import Tls, voter_name
 from incumbent.node.api import RefusedReason
 from incumbent.voter.client import client as client_module
@@ -309,6 +310,7 @@ async def test_a_request_for_the_new_leader_is_not_relayed_by_the_one_that_hangs
         wall.reject("b")
         await client._pool.dial("c")
         assert (await client._pool.reach("b"))[0] != "b"
+        await asyncio.sleep(NEXT_ADDRESS_S)  # requests no longer wait for that voter
         if has_link:
             wall.repair()
         wall.drop("a")

@@ -99,7 +99,8 @@ class TickRecord:
                 job: LastTick(at, *detail, ran=content.get("ran", {}).get(job))
                 for (job, at), detail in zip(content["last"].items(), details, strict=True)
             }
-            self._open, self.errors = set(content["open"]), content.get("errors", {})
+            self._open = set(content["open"])
+            self.errors = content.get("errors", {})
             self._previous.clear()
             running = ()  # the open ticks are another process's
         for job in sorted(self._open.difference(running)):

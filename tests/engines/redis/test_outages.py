@@ -111,34 +111,31 @@ async def test_a_live_holder_is_revived_after_any_number_of_outages(lab):
         await lab.holder.renew(lab.held)
 
 
-@pytest.mark.parametrize(
-    ("seen_by", "outages"),
-    [("nobody", OUTAGES_MAX), ("a waiter", OUTAGES_MAX + 2), ("a revival", OUTAGES_MAX + 2)],
-)
+@pytest.mark.parametrize("seen_by", ["a waiter", "a revival"])
+async def test_a_renewal_that_only_clears_the_flag_resets_the_count_once_it_is_seen(lab, seen_by):
+    for _ in range(OUTAGES_MAX + 2):
+        await outage(lab, left_s=60 if seen_by == "a revival" else 0)
+        assert await holders_time_s(lab) == TTL_S
+        lab.server.ask("HDEL", lab.key, "revived")  # as the renewal of an earlier release does
+        if seen_by == "a waiter":
+            await lab.waiter.claim(lab.member)
+
+
 @pytest.mark.parametrize("version", ["0.5.0", "0.7.0"])
-async def test_a_live_holder_of_an_earlier_release_keeps_its_lock_through_separate_outages(
-    server,  # noqa: F811
-    url,  # noqa: F811
-    version,
-    seen_by,
-    outages,
-):
-    async with worker(released_env(version)) as old, opened(url) as waiter:
-        await old(holders.hold, url, "g", TTL_S)
-        (key,) = server.ask("KEYS", "*}s:*")
-        clock = Clock()
-        waiter._outages.now_ns = clock.now_ns
-        session = await waiter.open_session(3600, "waiter")
-        member = await waiter.join(session, "g", "r", b"")
-        lab = SimpleNamespace(
-            server=server, key=key, clock=clock, waiter=waiter, session=session, member=member
-        )
-        for _ in range(outages):
-            await outage(lab, left_s=60 if seen_by == "a revival" else 0)
+async def test_a_live_holder_of_an_earlier_release_keeps_its_lock_through_separate_outages(lab, version):
+    async with worker(released_env(version)) as old:
+        await lab.holder.end_session(lab.held.ref)
+        await lab.waiter.leave(lab.member)
+        others = set(lab.server.ask("KEYS", "*}s:*"))
+        await old(holders.hold, lab.url, "g", TTL_S)
+        (lab.key,) = set(lab.server.ask("KEYS", "*}s:*")) - others
+        lab.member = await lab.waiter.join(lab.session, "g", "r2", b"")
+        for number in range(2 * OUTAGES_MAX):
+            await outage(lab)
             assert await holders_time_s(lab) == TTL_S
             await old(holders.renew)
-            if seen_by == "a waiter":
-                await waiter.claim(member)
+            if number == OUTAGES_MAX - 1:  # until then, no process of this release has seen it renew
+                await lab.waiter.claim(lab.member)
 
 
 async def test_a_holder_that_another_client_has_removed_stays_gone(lab):
