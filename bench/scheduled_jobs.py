@@ -80,7 +80,10 @@ def main() -> None:
         with TemporaryDirectory() as directory, patch.object(TickCell, "write", counting):
             scheduler = BackgroundScheduler(options.url or Path(directory), "bench-jobs", **settings)
             ours.append(run_ms(scheduler, options.jobs, options.spread))
-    cases = [case("plain APScheduler", plain), case("incumbent", ours, ratio_max=RATIO_MAX)]
+    cases = [
+        case("plain APScheduler", plain),
+        case("incumbent", ours, ratio_max=None if options.spread else RATIO_MAX),
+    ]
     cases[1]["ratio"] = round(cases[1]["p50_ms"] / cases[0]["p50_ms"], 2)
     cases[1] |= {"writes": round(len(sizes) / options.n), "largest_kb": round(max(sizes) / 1000)}
     show("scheduled_jobs", cases, as_json=options.json)

@@ -354,9 +354,8 @@ class Schedule:
             return True
         if is_ordinary and error_of(error) is None:
             self._report_interrupted(tick, term)
-        return is_logged and isinstance(
-            raised, ExceptionGroup | BlockFailed
-        )  # `run` wouldn't recognize its loss
+        # In these wrappers, `Election.run` would take the term's loss for a failure, and end.
+        return is_logged and isinstance(raised, ExceptionGroup | BlockFailed)
 
     def _warn_if_overrunning(self, tick: Tick) -> asyncio.TimerHandle | None:
         overdue_s = next_after(self._ticks, tick.at) + self._policy.on_time - self._wall()
