@@ -29,7 +29,7 @@ async def test_pause_sleeps_for_the_next_pause(monkeypatch: pytest.MonkeyPatch) 
 
     backoff = Backoff(min_s=1, max_s=5)
     with monkeypatch.context() as patch:
-        patch.setattr("incumbent.system.backoff.sleep", sleep)
+        patch.setattr("incumbent.system.unmocked.sleep", sleep)
         await backoff.pause()
         await backoff.pause()
     assert slept == [1, 2]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from incumbent.system.unmocked import sleep
+from incumbent.system import unmocked
 
 if TYPE_CHECKING:
     from random import Random
@@ -35,8 +35,7 @@ class Backoff:
         return pause_s if self._rng is None else self._rng.uniform(pause_s / 2, pause_s)
 
     async def pause(self) -> None:
-
-        await sleep(self.next_s())
+        await unmocked.sleep(self.next_s())
 
     def reset(self) -> None:
         self._pause_s = self._min_s
