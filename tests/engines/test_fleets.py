@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from incumbent import Preference
+from incumbent.leadership.core.skip_times import SKIP_S
 from incumbent.recipes import Semaphore
 from tests.engines.fleet import fleet, roomy_server
 from tests.servers.every import EVERY
@@ -76,7 +77,7 @@ async def test_a_handover_in_a_long_queue_wakes_only_its_front(url, size):
 
 async def test_a_new_candidate_wakes_only_the_front_of_a_long_queue(url):
     async with long_queue(url, "newcomer") as workers:
-        await workers.settle()
+        await workers.settle(SKIP_S)  # each handover of the set-up may have left a timer that reads once
         before = workers.counts["reads"]
         await workers.add(url, "newcomer", lock=False, ttl=TTL_S)
         await workers.settle()
