@@ -247,9 +247,7 @@ def test_data_systems_and_schedules_have_their_views(browser, site):
         expect(page.locator("tr", has_text="Active")).to_contain_text("In sync0 records")
         screenshot(page, "standby", section("Replicas"))
         show(page, site, "schedule/reports")
-        expect(page.locator(section("Scheduled work"))).to_contain_text(
-            re.compile("ago.*web-1.*(Succeeded|Running)")
-        )
+        expect(page.locator(section("Scheduled work"))).to_contain_text(re.compile("ago.*web-1.*Succeeded"))
 
 
 @pytest.mark.parametrize("theme", ["light", "dark"])

@@ -9,6 +9,7 @@ from secrets import token_hex
 
 import pytest
 
+import incumbent
 from incumbent.dashboard import reader as readers
 from incumbent.dashboard.documents import ElectionPage, OverviewRow
 from incumbent.dashboard.feed import EventFeed, FeedSources, ViewQuery
@@ -21,6 +22,7 @@ from incumbent.leadership.reports import explanation
 from incumbent.leadership.state import history
 from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.leadership.state.member_value import CandidateInfo, member_value
+from incumbent.recipes import Schedule
 from incumbent.system.clock import wall_ms
 
 
@@ -132,6 +134,34 @@ async def test_an_announced_change_needs_no_poll_and_viewers_cause_no_reads(engi
                 view = json.loads((await anext(events))[6:])["view"]
                 assert (view.get("row") or view["rows"][0])["leader"] == "one"
         assert (watched.calls, feed.viewers, reader.viewed) == (calls, 0, {})
+
+
+async def test_the_end_of_a_first_run_is_shown_before_the_next_listing(engine, monkeypatch):
+    monkeypatch.setattr(readers, "ANNOUNCED_LIST_S", 600)
+    started = asyncio.Event()
+    fail = asyncio.Event()
+    due = wall_ms() // 1000 + 2
+
+    async def job(*_):
+        started.set()
+        await fail.wait()
+        raise KeyError("no space")
+
+    def outcome():
+        return reader.index.election("schedule/backup")["jobs"][0]["outcome"]
+
+    async with incumbent.connect(engine=engine, guardian=False) as cluster, asyncio.TaskGroup() as tasks:
+        schedule = Schedule(
+            cluster, "backup", at=lambda after: due if after < due else due + 3600, on_error="log"
+        )
+        running = tasks.create_task(schedule.run(job))
+        await started.wait()
+        async with reading(Announcing(engine)) as reader:
+            await asyncio.sleep(0.1)  # the listing that follows the start of the watch
+            assert outcome() == "running"
+            fail.set()
+            await until(lambda: outcome() == "failed")
+        running.cancel()
 
 
 async def test_a_leader_that_recorded_no_end_is_not_shown_as_leading(engine):

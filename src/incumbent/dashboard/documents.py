@@ -16,7 +16,7 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_run
 from incumbent.leadership.reports.leader import Candidate, candidates_of
-from incumbent.leadership.reports.scheduled import RunOutcome, ScheduledJob
+from incumbent.leadership.reports.scheduled import OUTCOME_CELL, SCHEDULE_CELL, RunOutcome, ScheduledJob
 from incumbent.leadership.reports.summary import (
     SUMMARY_CELLS,
     ElectionKind,
@@ -98,6 +98,8 @@ async def read_page(
     """Returns None if the election has no members or cells. `cells` are known to exist; `look_for` may."""
     engine, now_ms = context.engine, context.environment.wall_ms()
     roster = await engine.roster(name)
+    if SCHEDULE_CELL in cells:
+        look_for = (*look_for, OUTCOME_CELL)  # the first run's end creates it, long before the next listing
     values = {
         cell: value
         for cell in dict.fromkeys((*(cell for cell in SUMMARY_CELLS if cell in cells), *look_for))

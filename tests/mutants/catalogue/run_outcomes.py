@@ -13,6 +13,13 @@ def mutant(name, file, text, instead, test=RUNS):
 
 
 RUN_OUTCOMES = (
+    mutant(
+        "the dashboard sees a first run's end only after a listing",
+        "dashboard/documents",
+        "if SCHEDULE_CELL in cells:",
+        "if False:",
+        "tests/dashboard/test_reader.py::test_the_end_of_a_first_run_is_shown_before_the_next_listing",
+    ),
     mutant("a run of a former leader is still running", READER, "self.head.token <= int(run.token)", "True"),
     mutant("an earlier release's run keeps the flag", READER, " if int(run.token) >= token", "", STORED),
     mutant("a task that never ran has a last run", READER, "at if has_run else None", "at", STORED),
