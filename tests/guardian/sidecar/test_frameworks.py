@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.linux]
 
 GUARDING = "guarding a session"
 LEADING = f"""
-import os, threading, time, incumbent
+import os, sys, threading, time, incumbent
 
 cluster = incumbent.blocking.connect(os.environ["INCUMBENT_URL"], ttl={TTL_S})
 
@@ -26,7 +26,10 @@ def work(term):
 def start(*_, **__):
     threading.Thread(target=lambda: cluster.election("jobs").run(work), daemon=True).start()
 
-post_fork = lambda server, worker: start()
+if "gevent" in sys.argv:
+    post_worker_init = lambda worker: start()
+else:
+    post_fork = lambda server, worker: start()
 app = lambda environ, start_response: []
 """
 TASKS = f"""
