@@ -6,6 +6,7 @@ The accepted reasons are wording and a wrong result that was corrected. Any othe
 import pytest
 
 MOVED_IN_BENCH = {"../bench/dashboard.py": {"rules.member_value": "state.member_value"}}  # an internal module
+LAST_RUN = {"web-1.*On time": "web-1.*Succeeded"}
 REWORDED = {
     "0.3.0": {
         **MOVED_IN_BENCH,
@@ -39,6 +40,7 @@ REWORDED = {
             "Nobody leads: there is no candidate": "There is no leader, because there are no candidates",
             "Start a candidate": "Start one",
             r"Out of sync\d": r"Down\d",
+            **LAST_RUN,
         },
         "dashboard/test_options.py": {
             "give both": "pass both",
@@ -103,11 +105,15 @@ REWORDED = {
         "contrib/test_apscheduler_asyncio.py": {
             "may overlap with the next leader's runs": "count toward the next leader's max_instances"
         },
+        "dashboard/test_browser.py": LAST_RUN,
     },
+    "0.5.0": {"dashboard/test_browser.py": LAST_RUN},
     "0.6.0": {
+        "dashboard/test_browser.py": LAST_RUN,
         # An internal constant has moved, so these tests wait for its default.
         "recipes/standby/test_changed_code.py": {'"COMPARE_S", 0.5)': '"COMPARE_S", 0.5, raising=False)'},
     },
+    "0.7.0": {"dashboard/test_browser.py": LAST_RUN},
 }
 """By release and file: the expected text that has changed, and its replacement. These tests still have to pass."""
 
@@ -121,6 +127,14 @@ IN_THE_QUEUE = {
         '"s", 2, holder="a"), Semaphore': '"s", 2, holder="a", history=True), Semaphore'
     }
 }
+# gunicorn's gevent worker patches after `post_fork`, which ends a thread that is importing a module just then.
+AFTER_THE_PATCH = {
+    "post_fork = lambda server, worker: start()": (
+        'if "gevent" in os.sys.argv: post_worker_init = lambda worker: start()\n'
+        "else: post_fork = lambda server, worker: start()"
+    )
+}
+SINCE_0_5_0 = {"guardian/sidecar/test_frameworks.py": AFTER_THE_PATCH}
 RACES = {
     # A busy machine needs more than 50 ms to fill the second slot.
     "0.3.0": {
@@ -135,11 +149,13 @@ RACES = {
                 'def on_alarm(_, frame):\n        if "weakref" in frame.f_code.co_filename:\n            return\n'
             )
         },
+        "sidecar/test_frameworks.py": AFTER_THE_PATCH,
         **RACES_IN_BOTH,
         **IN_THE_QUEUE,
     },
-    "0.5.0": IN_THE_QUEUE,
-    "0.6.0": IN_THE_QUEUE,
+    "0.5.0": {**IN_THE_QUEUE, **SINCE_0_5_0},
+    "0.6.0": {**IN_THE_QUEUE, **SINCE_0_5_0},
+    "0.7.0": SINCE_0_5_0,
 }
 """Like REWORDED, for the set-up of a test that depends on timing."""
 
@@ -246,7 +262,14 @@ CORRECTED = {
         ),
     },
     "0.6.0": REJECTED_COMMIT,
-    "0.7.0": REJECTED_COMMIT,
+    "0.7.0": {
+        **REJECTED_COMMIT,
+        "stop_on_sigterm() exited with 0 although a job had failed or was cut off": (
+            "leadership/campaign/test_shutdown.py::test_a_job_that_outlasts_the_grace_period_is_stopped_and",
+            "leadership/campaign/test_shutdown.py::test_a_job_that_fails_during_the_shutdown_is_logged",
+            "leadership/campaign/test_shutdown.py::test_the_program_ends_although_no_thread_can_be_started",
+        ),
+    },
 }
 """By release and wrong result: the beginnings of the ids of the tests that expect it. They have to fail."""
 
