@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from contextlib import aclosing, asynccontextmanager
+from functools import cache
 from secrets import token_hex
 
 import pytest
@@ -140,7 +141,13 @@ async def test_the_end_of_a_first_run_is_shown_before_the_next_listing(engine, m
     monkeypatch.setattr(readers, "ANNOUNCED_LIST_S", 600)
     started = asyncio.Event()
     fail = asyncio.Event()
-    due = wall_ms() // 1000 + 2
+
+    @cache
+    def first_tick():  # chosen once the schedule leads, so that a slow start can't miss it
+        return wall_ms() // 1000 + 1
+
+    def next_tick(after):
+        return first_tick() if after < first_tick() else first_tick() + 3600
 
     async def job(*_):
         started.set()
@@ -151,9 +158,7 @@ async def test_the_end_of_a_first_run_is_shown_before_the_next_listing(engine, m
         return reader.index.election("schedule/backup")["jobs"][0]["outcome"]
 
     async with incumbent.connect(engine=engine, guardian=False) as cluster, asyncio.TaskGroup() as tasks:
-        schedule = Schedule(
-            cluster, "backup", at=lambda after: due if after < due else due + 3600, on_error="log"
-        )
+        schedule = Schedule(cluster, "backup", at=next_tick, on_error="log")
         running = tasks.create_task(schedule.run(job))
         await started.wait()
         async with reading(Announcing(engine)) as reader:
