@@ -3,5 +3,6 @@
 from leading import start
 
 
+# With gevent workers, use `post_worker_init(worker)`: their patch comes after this hook, and can end the thread.
 def post_fork(server, worker):
     start()
