@@ -17,8 +17,10 @@ from incumbent.engines import cluster, registry
 from incumbent.engines.api import Session
 from incumbent.engines.cluster import doctor as cluster_doctor
 from incumbent.engines.examination import TRIAL_ATTEMPTS, Examination, Finding, Severity
+from incumbent.engines.usage import has_elections
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, SessionGone
 from incumbent.leadership.reports.doctor import (
+    GROUP,
     Measured,
     ProbedTtl,
     Spread,
@@ -29,6 +31,8 @@ from incumbent.leadership.reports.doctor import (
 )
 from incumbent.system.clock import BoottimeClock
 from incumbent.testing.kubernetes import KubernetesFake
+from tests.cli.operating import command
+from tests.engines.leading import lead, opened
 from tests.engines.stranger import GUARANTEES, StrangerEngine, StrangerStore
 from tests.net.ports import free_addresses
 
@@ -174,7 +178,20 @@ def test_a_local_directory_is_fit(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert report["measured"]["commit"]["median_s"] > 0
     assert report["proposal"]["ttl_s"] >= 1.0
     assert main(["doctor", f"local://{tmp_path}/e"]) == 0
+    assert capsys.readouterr().out.endswith(
+        "\nno fault found; add --write to check that this user can lead\n"
+    )
+    assert main(["doctor", f"local://{tmp_path}/e", "--write"]) == 0
     assert capsys.readouterr().out.endswith("\nsuitable for elections\n")
+
+
+@pytest.mark.linux
+async def test_an_engine_is_not_called_suitable_if_the_trial_candidate_has_to_wait(tmp_path):
+    url = f"local://{tmp_path}/e"
+    async with opened(url) as other:
+        await lead(other, GROUP, ttl=60)
+        verdict = (await command("doctor", url, "--write")).splitlines()[-1]
+    assert "the trial candidate was not elected" in verdict
 
 
 @pytest.mark.linux
@@ -217,6 +234,32 @@ def test_no_secret_is_ever_shown(verb: list[str], url: str, capsys: pytest.Captu
 def test_an_engine_that_needs_no_bump_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["engine", "bump", f"local://{tmp_path}/e"]) == 2
     assert "operator" in capsys.readouterr().err
+
+
+@pytest.mark.linux
+async def test_a_bump_reports_ended_terms_only_where_there_were_elections(tmp_path):
+    url = f"local://{tmp_path}/e"
+    for _ in ("missing", "empty"):
+        output = await command("engine", "bump", url, "--above", 45)
+        assert "it was unused" in output
+        assert "higher than 45" in output
+        assert "terms have ended" not in output
+    async with opened(url) as used:
+        await lead(used, "jobs", ttl=60)
+        assert "all former terms have ended" in await command("engine", "bump", url, "--above", 45)
+
+
+@pytest.mark.linux
+async def test_a_bump_succeeds_if_the_elections_cannot_be_read(tmp_path, monkeypatch):
+    monkeypatch.setattr(registry, "look", AsyncMock(side_effect=EngineUnavailable("it was restored")))
+    report = json.loads(await command("engine", "bump", f"local://{tmp_path}/e", "--above", 45, "--json"))
+    assert (report["incarnation"], report["was_used"]) == (1, None)
+
+
+async def test_an_embedded_voter_is_not_started_to_look_for_elections(tmp_path):
+    ((host, port),) = free_addresses("a").values()
+    assert await has_elections(f"cluster://{tmp_path}/a?cluster=app&node=a&peers=a@{host}:{port}") is None
+    assert list(tmp_path.iterdir()) == []
 
 
 async def incumbent(*arguments: str) -> tuple[int, dict[str, object]]:

@@ -69,7 +69,8 @@ def findings_in(*files):
 def test_the_doctor_page_lists_exactly_the_findings_with_their_severity(scheme):
     if scheme is None:
         page = listed("doctor.md", "All engines")
-        found = findings_in(SOURCE / "leadership/reports/doctor.py") | {"splits": None}
+        found = findings_in(SOURCE / "leadership/reports/doctor.py", SOURCE / "engines/comparison.py")
+        found |= {"splits": None}
     else:
         page, folder = (
             listed("doctor.md", HEADINGS[scheme]),

@@ -1,4 +1,4 @@
-"""`incumbent doctor` names slow disks, also when they keep the cluster from working."""
+"""`incumbent doctor` names partitioned voters, and slow disks even if they keep the cluster from working."""
 
 import asyncio
 import json
@@ -15,7 +15,8 @@ from incumbent.engines.examination import Examination, Finding, Severity
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
 from incumbent.kv.api import PutKey
 from incumbent.net.address import show_address
-from tests.voter.cluster import STEADY, cluster, until
+from incumbent.voter.transport.network import Network
+from tests.voter.cluster import STEADY, campaign_now, cluster, until
 from tests.voter.test_slow_disks import hanging_disks
 
 IDS = ["a.1", "b.1", "c.1"]
@@ -27,6 +28,17 @@ def reports(leader="a.1", **slowest_s):
     for name, seconds in slowest_s.items():
         found[name]["fsync_seconds_max"] = seconds
     return found
+
+
+def partition(monkeypatch, voter):
+    """Drop the messages between this voter and the others. Operators still reach it."""
+    send = Network.send
+
+    def send_among_the_others(network, envelopes):
+        if network is not voter._network:
+            send(network, [(to, message) for to, message in envelopes if to != voter.me])
+
+    monkeypatch.setattr(Network, "send", send_among_the_others)
 
 
 def url_of(nodes):
@@ -92,6 +104,32 @@ async def test_without_a_majority_status_succeeds_and_doctor_fails(tmp_path, mon
         capsys.readouterr()
         assert await asyncio.to_thread(main, ["doctor", url_of(nodes), "--json"]) == 1
         assert json.loads(capsys.readouterr().out)["findings"][0]["code"] == "no-raft-leader"
+
+
+@pytest.mark.slow
+async def test_a_voter_that_knows_no_leader_is_reported_without_failing(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(doctor, "ELECTION_PATIENCE_S", 0)
+    async with cluster(tmp_path, *"abc", timing=STEADY) as nodes:
+        await nodes.leader()
+        partitioned = nodes.voters["c"]
+        partition(monkeypatch, partitioned)
+        async with asyncio.timeout(10):
+            while partitioned.driver.leadership.leader is not None:
+                campaign_now(partitioned.driver)
+                await asyncio.sleep(0.01)
+        assert await asyncio.to_thread(main, ["doctor", url_of(nodes), "--json"]) == 0
+    report = json.loads(capsys.readouterr().out)
+    assert report["server"].endswith("3 of 3 nodes up, 1 of them without a Raft leader")
+    (words,) = [each["words"] for each in report["findings"] if each["code"] == "node-unreachable"]
+    assert words.startswith("c runs, but knows no Raft leader")
+
+
+async def test_a_voter_that_learns_of_the_leader_late_is_not_reported():
+    late = reports()
+    late["c"]["leader"] = None
+    operator = AsyncMock()
+    operator.everyone.side_effect = [late, reports()]
+    assert doctor.findings(await doctor._settled(operator)) == []
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ def _doctor(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--write",
         action="store_true",
-        help="also measure renewals, commits and TTLs: opens a session and writes one small cell",
+        help="also check that this user can lead, and measure renewals, commits and TTLs: opens a session and writes one small cell",
     )
     add_json(parser)
 

@@ -12,7 +12,9 @@ from typing import Any, Final
 from incumbent.cli.options import find_url
 from incumbent.engines import registry
 from incumbent.engines.api import Guarantees
+from incumbent.engines.comparison import NOT_COMPARED
 from incumbent.engines.examination import Examination, Severity
+from incumbent.engines.usage import has_elections
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Unsupported
 from incumbent.fencing.rule import parse_token
 from incumbent.leadership.reports.doctor import Diagnosis, Measured, Proposal, Spread, diagnose
@@ -23,7 +25,7 @@ EXIT_FAULT: Final = 1
 
 
 def doctor(arguments: argparse.Namespace) -> int:
-    """Examine the engine, and print the findings. 0: suitable for elections; 1: a fault was found. Raises IncumbentError."""
+    """Examine the engine, and print the findings. 0: no fault was found; 1: one was. Raises IncumbentError."""
     url = find_url(arguments.url)
     shown = str(registry.resolve(url))
     diagnosis = asyncio.run(_diagnose(url, write=arguments.write))
@@ -39,14 +41,25 @@ def engine(arguments: argparse.Namespace) -> int:
     url = find_url(arguments.url)
     shown = str(registry.resolve(url))
     above = 0 if arguments.above is None else parse_token(arguments.above)
+    was_used = asyncio.run(has_elections(url))
     incarnation = asyncio.run(registry.bump(url, above))
     if arguments.json:
-        print(json.dumps({"url": shown, "incarnation": incarnation}, indent=1))
+        print(json.dumps({"url": shown, "incarnation": incarnation, "was_used": was_used}, indent=1))
     else:
-        print(
-            f"{shown}: the incarnation is {incarnation}; all former terms have ended, and new tokens are higher"
-        )
+        print(f"{shown}: the incarnation is {incarnation}; {_effect_of_bump(above, was_used=was_used)}")
     return 0
+
+
+def _effect_of_bump(above: int, *, was_used: bool | None) -> str:
+    if was_used is None:
+        return "any former terms there have ended, and new tokens are higher"
+    if was_used:
+        return "all former terms have ended, and new tokens are higher"
+    tokens = f", and new tokens are higher than {above}" if above else ""
+    return (
+        f"it was unused, with no elections or locks, so no term has ended{tokens}. "
+        "Unless you are moving here or the data was lost, check the URL"
+    )
 
 
 async def _diagnose(url: str, *, write: bool) -> Diagnosis:
@@ -119,12 +132,24 @@ def _summary(url: str, diagnosis: Diagnosis) -> str:
         )
     marks = {Severity.FAULT: "FAULT", Severity.WARNING: "warning", Severity.INFO: "info"}
     lines += [(marks[finding.severity], f"{finding.code}: {finding.words}") for finding in diagnosis.findings]
-    verdict = (
-        "not suitable for elections until the faults are fixed"
-        if diagnosis.is_faulty
-        else "suitable for elections"
-    )
-    return join_lines([*(f"{name:<12}{words}" for name, words in lines), verdict])
+    return join_lines([*(f"{name:<12}{words}" for name, words in lines), _verdict(diagnosis)])
+
+
+def _verdict(diagnosis: Diagnosis) -> str:
+    """An engine is only called suitable after the trial candidate was elected, and all its servers were compared."""
+    measured = diagnosis.measured
+    if diagnosis.is_faulty:
+        return "not suitable for elections until the faults are fixed"
+    if measured is None or measured.claim is None:
+        return "no fault found; add --write to check that this user can lead"
+    if not measured.has_led:
+        return (
+            "no fault found, but the trial candidate was not elected, as after a failover or beside another doctor; "
+            "try again in a minute"
+        )
+    if any(finding.code == NOT_COMPARED for finding in diagnosis.findings):
+        return f"no fault found, and this user can lead; check the servers that are listed as {NOT_COMPARED}"
+    return "suitable for elections"
 
 
 def _measured(measured: Measured) -> list[tuple[str, str]]:

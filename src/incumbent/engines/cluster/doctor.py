@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.cluster import REMOTE_EXAMPLE, parse, parse_remote
+from incumbent.engines.cluster.comparison import compare_servers
 from incumbent.engines.examination import Examination, Finding, Severity, plain_text
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
@@ -52,12 +53,16 @@ async def examine(url: str) -> Examination:
         for owner, expires_s in expiries.items()
         if (warning := expiry_warning(expires_s))
     ]
+    server = f"incumbent {' and '.join(versions) or '(none formed)'}, {len(up)} of {len(everyone)} nodes up"
+    if leaderless := _without_leader(everyone):
+        server += f", {len(leaderless)} of them without a Raft leader"
+    compared = await compare_servers(seeds, operator.tls)
     return Examination(
-        server=f"incumbent {' and '.join(versions) or '(none formed)'}, {len(up)} of {len(everyone)} nodes up",
+        server=server,
         ttl_min_s=TTL_MIN_S,
         ttl_max_s=TTL_MAX_S,
         clock="CLOCK_BOOTTIME on the Raft leader; expiry is recorded in the log, so wall clock changes have no effect",
-        findings=(*findings(everyone), *expiring, *unencrypted),
+        findings=(*compared, *findings(everyone), *expiring, *unencrypted),
     )
 
 
@@ -72,15 +77,24 @@ def _remote_url(embedded: EngineUrl) -> str:
 
 
 async def _settled(operator: Operator) -> dict[str, dict[str, Any] | str]:
-    """The report of each node. Waits a little if the cluster has no leader, because an election may be running."""
+    """The report of each node. Waits a little if a node knows no leader, because an election may be running."""
     loop = asyncio.get_running_loop()
     patience = loop.time() + ELECTION_PATIENCE_S
     while True:
         everyone = await operator.everyone()
         known = any(isinstance(report, dict) and report.get("leader") for report in everyone.values())
-        if known or loop.time() > patience:
+        if (known and not _without_leader(everyone)) or loop.time() > patience:
             return everyone
         await sleep(PAUSE_S)
+
+
+def _without_leader(everyone: dict[str, dict[str, Any] | str]) -> list[str]:
+    """The names of the running members that know no Raft leader."""
+    return sorted(
+        name
+        for name, report in everyone.items()
+        if isinstance(report, dict) and "role" in report and not report["leader"]
+    )
 
 
 def findings(everyone: dict[str, dict[str, Any] | str]) -> list[Finding]:
@@ -92,7 +106,11 @@ def findings(everyone: dict[str, dict[str, Any] | str]) -> list[Finding]:
     for name in sorted(set(everyone) - set(up)):
         problem = "has not joined the cluster" if isinstance(everyone[name], dict) else "does not respond"
         found.append(Finding(Severity.WARNING, "node-unreachable", f"{name} {problem}{risk}"))
-    if not has_leader:
+    if has_leader:
+        for name in _without_leader(everyone):
+            words = f"{name} runs, but knows no Raft leader{risk}; check its links to the other voters"
+            found.append(Finding(Severity.WARNING, "node-unreachable", words))
+    else:
         found.append(
             Finding(Severity.FAULT, "no-raft-leader", f"elections have stopped: {_why_no_leader(up)}")
         )

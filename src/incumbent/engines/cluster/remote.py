@@ -54,7 +54,7 @@ async def open_remote(
 
     try:
         while True:
-            hello = await first_to_respond(partial(_greet, cluster, tls), seeds, on_error)
+            hello = await first_to_respond(partial(greet, cluster, tls), seeds, on_error)
             if hello is not None:
                 if secrets and tls is None and not insecure:
                     warn_of_open_secret((host for _, (host, _) in hello.addresses), "insecure=1 in the URL")
@@ -73,7 +73,7 @@ async def open_remote(
         raise cancelled from trouble  # a caller with a shorter timeout can read the reason here
 
 
-async def _greet(cluster: str, tls: Tls | None, seed: Address) -> Hello:
+async def greet(cluster: str, tls: Tls | None, seed: Address) -> Hello:
     """Return the hello of a member of a formed cluster."""
     caller = await VoterConnection.dial(cluster, seed, LIMITS, tls=tls)
     await caller.close()

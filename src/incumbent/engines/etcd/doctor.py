@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 
 from incumbent.engines.api import TTL_MAX_S
 from incumbent.engines.etcd import parse
+from incumbent.engines.etcd.comparison import compare_servers
 from incumbent.engines.etcd.gateway import ALARM, Gateway
 from incumbent.engines.etcd.history import EtcdHistory
 from incumbent.engines.etcd.layout import EtcdLayout, lease_for
@@ -67,6 +68,7 @@ async def examine(url: str) -> Examination:
         listed = None if members is None else members.get("members", [])
         voters = [member for member in listed or [] if not member.get("isLearner")]
         findings = [
+            *await compare_servers(settings),
             *findings_of(oldest, alone=len(voters) == 1),
             *_of_members(len(voters)),
             *_of_endpoints(settings, versions),

@@ -27,6 +27,7 @@ async def examine(url: str) -> Examination:
     """Changes nothing. Raises InvalidInput, EngineUnavailable, NotAllowed."""
     settings = MysqlSettings.parse(url)
     check_driver(settings)
+    from incumbent.engines.mysql.comparison import compare_servers
     from incumbent.engines.mysql.store import MysqlStore
 
     store, findings = MysqlStore(settings), list[Finding]()
@@ -45,6 +46,7 @@ async def examine(url: str) -> Examination:
         limits = (await store.pool.run(f"SHOW SESSION VARIABLES WHERE Variable_name IN {_LIMITS}")).rows
     finally:
         await store.close()
+    findings += await compare_servers(settings)
     server = store.pool.server
     findings += _of_server(server, store.guarantees.cell_bytes_max)
     follows = is_replaced or settings.follows_promotions

@@ -207,16 +207,15 @@ class MysqlStore:
                 "SELECT 1 FROM performance_schema.replication_applier_status WHERE service_state = 'ON'"
             )
             return bool((await self.pool.run(f"{appliers} AND channel_name NOT LIKE 'group%'")).rows)
-        return not self.follows_promotions and await self._applies_a_log()
+        once_used = f" FROM {self._table} WHERE record_key = X'{META.hex()}'"  # never prevent a first use
+        return not self.follows_promotions and await self.applies_a_log(once_used)
 
-    async def _applies_a_log(self) -> bool:
-        """Needs no privilege, but misses a source whose binary log has another name. It never prevents a first use."""
+    async def applies_a_log(self, from_clause: str = "") -> bool:
+        """Needs no privilege, but misses a source whose binary log has another name."""
         log = "CONCAT(SUBSTRING_INDEX(@@log_bin_basename, '/', -1), '.000001')"
         for function in ("SOURCE_POS_WAIT", "MASTER_POS_WAIT"):  # renamed in 8.0.26
             with suppress(IncumbentError):
-                found = await self.pool.run(
-                    f"SELECT {function}({log}, 4, 1) FROM {self._table} WHERE record_key = X'{META.hex()}'"
-                )
+                found = await self.pool.run(f"SELECT {function}({log}, 4, 1){from_clause}")
                 return any(events is not None for (events,) in found.rows)
         return False
 

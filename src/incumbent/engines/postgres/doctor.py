@@ -8,6 +8,7 @@ from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
 from incumbent.engines.expiry import CLOCK_USE
 from incumbent.engines.postgres import cleanup_sql
+from incumbent.engines.postgres.comparison import compare_servers
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.hosts import SHARED_POOL, PostgresHosts, short_connection
 from incumbent.engines.postgres.queries import TIMELINE_MAX
@@ -55,6 +56,7 @@ async def examine(url: str) -> Examination:
             findings += plain_text("postgresql", [link.plain_address], "set sslmode=verify-full")
         if not answer["follows"]:
             findings += await _counters(link, settings)
+    findings += await compare_servers(settings)
     members = 1 + answer["senders"]
     server = f"PostgreSQL {answer['shown']}, {members} server{'s' if members > 1 else ''}"
     limits = {

@@ -9,6 +9,7 @@ from typing import Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
+from incumbent.engines.redis.comparison import compare_servers
 from incumbent.engines.redis.connection import RedisConnection
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
@@ -49,11 +50,12 @@ async def examine(url: str) -> Examination:
     finally:
         link.close()
         await pool.close()
+    compared = await compare_servers(settings)
     replicas = int(info.get("connected_slaves", "0"))
     return Examination(
         server=f"{_name(info)}, {1 + replicas} server{'s' if replicas else ''}",
         ttl_min_s=TTL_MIN_S, ttl_max_s=TTL_MAX_S, clock=_CLOCK,
-        findings=(*refusal, *_judge(settings, info, config, replicas)),
+        findings=(*compared, *refusal, *_judge(settings, info, config, replicas)),
         connection_limit=lowest_limit({"maxclients": int(info.get("maxclients") or config.get("maxclients", "0"))}),
     )  # fmt: skip
 

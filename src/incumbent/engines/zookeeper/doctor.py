@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 from incumbent.engines.api import TTL_MAX_S
 from incumbent.engines.examination import TRIAL_ATTEMPTS, Examination, Finding, Severity, plain_text
 from incumbent.engines.zookeeper import wire
+from incumbent.engines.zookeeper.comparison import compare_servers
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.session_connection import attach, dial
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings, parse
@@ -68,12 +69,14 @@ async def examine(url: str) -> Examination:
     versions = sorted({one.version for one in told if one.version is not None})
     count = len(told)
     server = f"ZooKeeper {' and '.join(versions) or 'of unknown version'}, {count} server{'s' * (count > 1)} in the URL"
+    compared = await compare_servers(settings)
     return Examination(
         server=server,
         ttl_min_s=shortest_ms / 1000,
         ttl_max_s=longest_ms / 1000,
         clock=CLOCK,
         findings=(
+            *compared,
             *_about_servers(told),
             *_about_versions(told),
             *_about_sessions(told, shortest_ms, longest_ms),
@@ -103,13 +106,13 @@ def _about_servers(told: list[ServerReport]) -> list[Finding]:
         for one in told
         if one.reached and (not one.serves or one.granted_ms is None)
     ]
-    if any(one.mode == "standalone" for one in told):
+    if standalone := [one.name for one in told if one.mode == "standalone"]:
         findings.append(
             Finding(
                 Severity.WARNING,
                 "standalone",
-                "there is only one server, so elections stop while it is down, and losing its disk loses "
-                "all data; run three servers",
+                f"no ensemble replicates {' or '.join(standalone)}, so elections stop while that server is down, "
+                "and losing its disk loses all data; run three servers as one ensemble",
             )
         )
     return findings

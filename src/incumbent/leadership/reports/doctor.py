@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from incumbent.engines.api import CellWrite, Engine, Guarantees
+from incumbent.engines.api import CellWrite, Claimed, Engine, Guarantees
 from incumbent.engines.examination import TRIAL_ATTEMPTS, Examination, Finding, Severity
 from incumbent.engines.inputs import NeverUsed
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, OutcomeUnknown, SessionGone
@@ -74,6 +74,7 @@ class Measured:
     commit: Spread | None = None  # a write of a small cell
     claim: Spread | None = None
     ttls: tuple[ProbedTtl, ...] = ()
+    has_led: bool = False  # the trial candidate was elected
 
     @property
     def slowest_s(self) -> float:
@@ -202,6 +203,7 @@ async def measure(engine: Engine) -> Measured:
             renewal=await _timed(lambda: engine.renew(session)),
             commit=await _timed(lambda: engine.write_cells(GROUP, [write], None)),
             claim=await _timed(lambda: engine.claim(member)),
+            has_led=isinstance(await engine.claim(member), Claimed),
             ttls=tuple([await _probe(engine, ttl) for ttl in PROBED_TTLS_S]),
         )
     finally:

@@ -1,0 +1,85 @@
+"""Checks for `incumbent doctor` that the servers in a URL have one writable database.
+
+A promoted standby keeps its primary's system identifier, so that cannot tell two primaries apart. Their start times can.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+import psycopg
+
+from incumbent.engines.comparison import ServerComparison, Signs
+from incumbent.engines.examination import Finding
+from incumbent.engines.postgres.connection import PostgresConnection, Row
+from incumbent.engines.postgres.refusals import translated
+from incumbent.engines.postgres.settings import HostParameters, PostgresSettings
+
+FIX: Final = "list only one primary and its standbys, and stop a former primary or make it read-only"
+_DATABASE: Final = b"SELECT extract(epoch FROM pg_postmaster_start_time()), current_database()"
+_SYSTEM: Final = b"SELECT system_identifier FROM pg_control_system()"
+
+
+@dataclass(frozen=True, slots=True)
+class _ServerIdentity:
+    database: Row  # the same under every name of the server, and behind a pool
+    system: Row | None  # shared by a primary and its standbys; None if this role may not read it
+    is_standby: bool
+    is_retired: bool
+
+
+async def compare_servers(settings: PostgresSettings) -> list[Finding]:
+    """Changes nothing."""
+    places = {_name(place): place for place in _listed_places(settings)}
+    if len(places) < 2:
+        return []
+    any_server = replace(settings, parameters={**settings.parameters, "target_session_attrs": "any"})
+    comparison = ServerComparison()
+    servers = await comparison.ask(places, lambda name: _identify(any_server, places[name]))
+    primary_systems = {server.system for server in servers.values() if not server.is_standby}
+    can_place_standbys = bool(primary_systems) and None not in primary_systems
+    signs: dict[str, Signs] = {}
+    for name, server in servers.items():
+        if not server.is_standby:
+            signs[name] = set() if server.is_retired else {server.database}
+        elif server.system is None or not can_place_standbys:
+            comparison.skip(name, "it is a standby, and its primary could not be identified")
+        elif server.system not in primary_systems:
+            signs[name] = {server.system}
+    return comparison.findings(signs, FIX)
+
+
+async def _identify(settings: PostgresSettings, place: HostParameters) -> _ServerIdentity:
+    link = await settings.password.log_in(partial(PostgresConnection.open, settings, place))
+    system = None
+    try:
+        (database,) = await link.exchange(_DATABASE, b"SELECT 1")
+        with suppress(psycopg.Error):  # a hosting service may revoke the function
+            (system,) = await link.exchange(_SYSTEM, b"SELECT 1")
+    except psycopg.Error as error:
+        raise translated(error) from error
+    finally:
+        await link.close()
+    return _ServerIdentity(database, system, link.follows, link.retired)
+
+
+def _listed_places(settings: PostgresSettings) -> list[HostParameters]:
+    """Include the lists that the engine leaves to libpq: sockets, options and environment variables."""
+    if any(settings.places):
+        return list(settings.places)
+    lists: dict[str, list[str]] = {}
+    for key in ("host", "hostaddr", "port"):
+        if text := settings.parameters.get(key, os.environ.get(f"PG{key.upper()}", "")):
+            lists[key] = text.split(",")
+    count = max(map(len, lists.values()), default=0)
+    # One port applies to all hosts. libpq has already rejected any other difference in length.
+    return [{key: values[at % len(values)] for key, values in lists.items()} for at in range(count)]
+
+
+def _name(place: HostParameters) -> str:
+    host = place.get("hostaddr") or place.get("host") or "localhost"
+    return f"{host}:{place.get('port') or 5432}"

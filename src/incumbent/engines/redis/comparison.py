@@ -1,0 +1,59 @@
+"""Checks for `incumbent doctor` that the nodes or Sentinels in a URL all lead to the same data.
+
+A primary and the replica that replaced it share a replication ID, so a Sentinel that missed a failover is not blamed.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Final
+
+from incumbent.engines.comparison import ServerComparison, Signs
+from incumbent.engines.examination import Finding
+from incumbent.engines.redis.pool import RedisPool
+from incumbent.engines.redis.scripts import Script
+from incumbent.engines.redis.settings import RedisSettings
+from incumbent.errors import Unsupported
+from incumbent.net.address import Address, show_address
+
+FIX: Final = "list only the nodes of one Redis Cluster, or the Sentinels of one primary"
+_IDENTIFY: Final = Script(
+    """
+local info = redis.pcall('INFO')
+return {'- 1 0 0 0 0 0 0', type(info) == 'string' and info or '', redis.call('HGET', KEYS[1], 'uuid') or ''}
+""",
+    (),
+    alone=True,
+)
+_IDS: Final = re.compile(rb"^(?:run_id|master_replid2?):(\w+)", re.MULTILINE)
+_NO_ID: Final = b"0" * 40
+
+
+async def compare_servers(settings: RedisSettings) -> list[Finding]:
+    """Changes nothing."""
+    addresses = {show_address(address): address for address in settings.addresses}
+    if len(addresses) < 2:
+        return []
+    comparison = ServerComparison()
+    signs = await comparison.ask(addresses, lambda name: _identify(_with_only(settings, addresses[name])))
+    return comparison.findings(signs, FIX)
+
+
+async def _identify(settings: RedisSettings) -> Signs:
+    """The IDs of the primary that has the elections, and of its data."""
+    pool = RedisPool(settings, 1)
+    try:
+        _, (info, uuid) = await pool.run(_IDENTIFY, reads=True)
+    finally:
+        await pool.close()
+    signs = {uuid, *_IDS.findall(info)} - {b"", _NO_ID}
+    if not signs:
+        raise Unsupported("it has no data yet, and scripts cannot run INFO; grant +info")
+    return signs
+
+
+def _with_only(settings: RedisSettings, address: Address) -> RedisSettings:
+    sentinel = None if settings.sentinel is None else replace(settings.sentinel, addresses=(address,))
+    host, port = address
+    return replace(settings, addresses=(address,), host=host, port=port, sentinel=sentinel)
