@@ -16,13 +16,18 @@ CLUSTER_TIMEOUT_S: Final = 30.0
 def _cluster(parser: argparse.ArgumentParser) -> None:
     parser.description = "Form, inspect and change a cluster. Every verb is safe to retry."
     verbs = parser.add_subparsers(title="verbs", required=True, metavar="VERB")
-    init = _cluster_verb(verbs, "init", "form a new cluster from empty, running nodes", endpoints=False)
+    init = _cluster_verb(
+        verbs,
+        "init",
+        "form a new cluster from empty, running nodes, and wait for its leader",
+        endpoints=False,
+    )
     init.add_argument("nodes", nargs="+", metavar="NAME=HOST:PORT", help="the name and address of each voter")
     init.add_argument(
         "--witness", action="append", default=[], metavar="NAME", help="a node that votes but stores no data"
     )
     _cluster_verb(verbs, "status", "show the state of every node")
-    _cluster_verb(verbs, "digest", "compare the nodes' states")
+    _cluster_verb(verbs, "digest", "compare the nodes' states; exits with 1 if they differ")
     for name, text in (
         ("add", "add an empty node as a learner"),
         ("replace", "replace a member with an empty node of the same name"),

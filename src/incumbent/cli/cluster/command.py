@@ -6,6 +6,7 @@ import argparse
 import asyncio
 import json
 import os
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -26,7 +27,7 @@ from incumbent.errors import EngineUnavailable, InvalidInput
 from incumbent.ids import ClusterName, NodeId, name_of
 from incumbent.net.tls import Tls, TlsFiles
 from incumbent.system.unmocked import sleep
-from incumbent.text import join_lines
+from incumbent.text import join_lines, one_line
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.operator import NodeReport, Operator
 from incumbent.voter.transport.access import read_secret, rules_for, warn_of_open_secret
@@ -37,10 +38,15 @@ Output = dict[str, Any]
 
 
 def cluster(arguments: argparse.Namespace) -> int:
-    """Carry out the verb, and print its result. 1 when `rules` found one that covers no election. Raises IncumbentError."""
+    """Carry out the verb, and print its result. Raises IncumbentError.
+
+    Returns 1 if `rules` found one that covers no election, or `digest` found different states.
+    """
     output = asyncio.run(_run(arguments))
+    if "warning" in output:
+        print(one_line(f"incumbent: warning: {output['warning']}"), file=sys.stderr)
     print(json.dumps(output, indent=1) if arguments.json else _shown(arguments.verb, output))
-    return 1 if output.get("uncovered") else 0
+    return 1 if output.get("uncovered") or output.get("same") is False else 0
 
 
 async def _run(arguments: argparse.Namespace) -> Output:
@@ -96,7 +102,15 @@ async def _init(operator: Operator, arguments: argparse.Namespace) -> Output:
         if witness not in nodes:
             raise InvalidInput("witness", f"{witness} is not one of the nodes", "specify one of them")
     await operator.init(nodes, arguments.witness)
-    return {"formed": sorted(nodes), "witnesses": sorted(arguments.witness)}
+    leaderless = await operator.wait_for_leader(nodes)
+    output: Output = {"formed": sorted(nodes), "witnesses": sorted(arguments.witness)}
+    if leaderless:
+        output["without_leader"] = leaderless
+        output["warning"] = (
+            f"every node has stored the list of members, but no leader is known to {', '.join(leaderless)}; check "
+            "that the nodes reach each other at these addresses, and run `incumbent cluster status`"
+        )
+    return output
 
 
 async def _status(operator: Operator, _: argparse.Namespace) -> Output:
@@ -114,8 +128,9 @@ async def _digest(operator: Operator, _: argparse.Namespace) -> Output:
         by_index: dict[int, set[str]] = {}
         for report in told.values():
             by_index.setdefault(report["index"], set()).add(report["digest"])
+        differ = any(len(digests) > 1 for digests in by_index.values())
         loop = asyncio.get_running_loop()
-        if len(by_index) <= 1 or loop.time() + DIGEST_PAUSE_S > operator.deadline:
+        if differ or len(by_index) <= 1 or loop.time() + DIGEST_PAUSE_S > operator.deadline:
             break
         await sleep(DIGEST_PAUSE_S)
     nodes = {
@@ -124,19 +139,47 @@ async def _digest(operator: Operator, _: argparse.Namespace) -> Output:
         else {"unreachable": report}
         for name, report in taken.items()
     }
-    same = None if len(by_index) > 1 or not by_index else len(next(iter(by_index.values()))) == 1
-    return {"same": same, "nodes": nodes}
+    if differ:
+        return {"same": False, "nodes": nodes}
+    have_all_responded = all(isinstance(report, dict) for report in taken.values())
+    return {"same": True if have_all_responded and len(by_index) == 1 else None, "nodes": nodes}
 
 
 async def _add(operator: Operator, arguments: argparse.Namespace) -> Output:
     name, address = parse_named("node", arguments.node)
-    return {"added": await operator.add(name, address, witness=arguments.witness), "as": "learner"}
+    before = await operator.members()
+    node = await operator.add(name, address, witness=arguments.witness)
+    role = "voter" if node in before["voters"] else "learner"
+    output: Output = {"added": node, "as": role}
+    if node in (*before["voters"], *before["learners"]):
+        output["warning"] = f"{name} is already a {role}, so nothing has changed"
+    return output
 
 
 async def _replace(operator: Operator, arguments: argparse.Namespace) -> Output:
     name, address = parse_named("node", arguments.node)
-    await operator.replace(name, address)
-    return {"replaced": name, **await _members(operator)}
+    before = await _members(operator)
+    removed = await operator.replace(name, address)
+    output: Output = {"replaced": name, "removed": removed, **await _members(operator)}
+    if not removed and name in before["voters"]:
+        output["warning"] = f"that node is already the voter {name}, so nothing has changed"
+    elif not removed:
+        output["warning"] = (
+            f"no other member was named {name}, so it became an additional voter, and none was removed; if it "
+            "should replace one, run `incumbent cluster remove NAME` for that one"
+        )
+    return output
+
+
+async def _remove(operator: Operator, arguments: argparse.Namespace) -> Output:
+    removed = await operator.remove(arguments.node)
+    output: Output = {"removed": removed, **await _members(operator)}
+    if not removed:
+        output["warning"] = (
+            f"no member is named {arguments.node}, so nothing was removed; unless it was removed earlier, use one "
+            "of the listed names"
+        )
+    return output
 
 
 def _with_node(verb: Callable[[Operator, str], Awaitable[None]]) -> Callable[..., Awaitable[Output]]:
@@ -182,7 +225,12 @@ async def _rules(operator: Operator, arguments: argparse.Namespace) -> Output:
 async def _snapshot(operator: Operator, arguments: argparse.Namespace) -> Output:
     taken, state = await operator.fetch_state()
     write_backup(Path(arguments.file), operator.cluster, taken, state)
-    return {"file": arguments.file, "index": taken["index"], "bytes": taken["bytes"]}
+    output: Output = {"file": arguments.file, "index": taken["index"], "bytes": taken["bytes"]}
+    if arguments.file == "-":
+        output["warning"] = (
+            "the backup is in the file ./-, and NOT on standard output, so a pipe gets no backup; specify a file name"
+        )
+    return output
 
 
 async def _restore(operator: Operator, arguments: argparse.Namespace) -> Output:
@@ -203,7 +251,7 @@ VERBS: Final[dict[str, Callable[[Operator, argparse.Namespace], Awaitable[Output
     "replace": _replace,
     "promote": _with_node(Operator.promote),
     "demote": _with_node(Operator.demote),
-    "remove": _with_node(Operator.remove),
+    "remove": _remove,
     "transfer": _transfer,
     "rules": _rules,
     "snapshot": _snapshot,
@@ -218,8 +266,13 @@ def _shown(verb: str, output: Output) -> str:
         return _digests(output)
     if verb == "rules":
         return _covered(output)
+    hidden = {"warning"}
+    if "warning" in output:  # these keys stay in the JSON, but would read as a success
+        hidden |= {"formed", "added", "as", "replaced", "removed"}
     return join_lines(
-        f"{key}: {', '.join(map(str, v)) if isinstance(v, list) else v}" for key, v in output.items()
+        f"{key}: {', '.join(map(str, value)) if isinstance(value, list) else value}"
+        for key, value in output.items()
+        if key not in hidden
     )
 
 
@@ -232,11 +285,6 @@ def _covered(output: Output) -> str:
 
 
 def _digests(output: Output) -> str:
-    said = {
-        True: "all nodes have the same state",
-        False: "THE NODES HAVE DIFFERENT STATES AT ONE INDEX",
-        None: "the nodes were at different indexes: compare what a majority agreed on, or try again when there are fewer writes",
-    }
     lines = []
     for name, node in output["nodes"].items():
         if "unreachable" in node:
@@ -248,7 +296,24 @@ def _digests(output: Output) -> str:
         lines.append(
             f"{name}: {node['digest'] or 'a witness has none'} at {node['index']}; agreed: {told}{split}"
         )
-    return join_lines([*lines, said[output["same"]]])
+    return join_lines([*lines, _verdict_on_digests(output)])
+
+
+def _verdict_on_digests(output: Output) -> str:
+    nodes = output["nodes"]
+    compared = [name for name, node in nodes.items() if node.get("digest")]
+    missing = [name for name, node in nodes.items() if "unreachable" in node]
+    if output["same"] is False:
+        return "THE NODES HAVE DIFFERENT STATES AT ONE INDEX"
+    if len({nodes[name]["index"] for name in compared}) > 1:
+        return "the nodes were at different indexes: compare what a majority agreed on, or try again when there are fewer writes"
+    unknown = f"the state of {', '.join(missing)} is unknown: try again when every node responds"
+    if len(compared) < 2:
+        reason = unknown if missing else "only one node stores data"
+        return f"nothing was compared; {reason}"
+    if missing:
+        return f"{', '.join(compared)} have the same state, but {unknown}"
+    return "all nodes have the same state"
 
 
 COLUMNS: Final = ("node", "role", "state", "term", "leader", "applied", "lag", "version", "address")

@@ -318,6 +318,24 @@ class Operator:
             )
         return make_node_id(name, DiskId(report["disk"]))
 
+    async def wait_for_leader(self, nodes: Mapping[str, Address]) -> list[str]:
+        """Wait until each of these nodes knows a leader. Returns the names of those that don't at the deadline."""
+        waiting = sorted(nodes)
+        while True:
+            has_leader = await asyncio.gather(*(self._knows_leader(nodes[name]) for name in waiting))
+            waiting = [name for name, knows in zip(waiting, has_leader, strict=True) if not knows]
+            if not waiting or asyncio.get_running_loop().time() >= self.deadline:
+                return waiting
+            await sleep(RETRY_S)
+
+    async def _knows_leader(self, address: Address) -> bool:
+        try:
+            async with asyncio.timeout(LIMITS.connect_timeout_s):
+                report = await self.inspect(address)
+        except (IncumbentError, TimeoutError):
+            return False
+        return report.get("leader") is not None
+
     async def add(self, name: str, address: Address, *, witness: bool = False) -> NodeId:
         """Add a node with an empty disk as a learner."""
         new = self._id_of(await self.inspect(address), name, address)
@@ -352,21 +370,22 @@ class Operator:
             members, voters={*members["voters"]} - {node}, learners={*members["learners"], node}
         )
 
-    async def remove(self, name: str) -> None:
-        """Remove every member with this name."""
+    async def remove(self, name: str) -> list[NodeId]:
+        """Remove every member with this name, and return their IDs."""
         members = await self.members()
-        gone = {m for m in (*members["voters"], *members["learners"]) if name_of(NodeId(m)) == name}
+        gone = {NodeId(m) for m in (*members["voters"], *members["learners"]) if name_of(NodeId(m)) == name}
         if not gone:
-            return
+            return []
         if gone >= set(members["voters"]):
             raise InvalidInput("node", f"{name} is the last voter", "add another voter first")
         await self._change(
             members, voters={*members["voters"]} - gone, learners={*members["learners"]} - gone
         )
+        return sorted(gone)
 
-    async def replace(self, name: str, address: Address) -> None:
+    async def replace(self, name: str, address: Address) -> list[NodeId]:
         """Replace the member `name` by the node at `address`, which has a new disk. The new node becomes a learner first. Once its log is nearly
-        complete, one membership change makes it a voter and removes the old one."""
+        complete, one membership change makes it a voter and removes the old one. Returns the IDs of the removed members."""
         members = await self.members()
         former = {NodeId(m) for m in members["voters"] if name_of(NodeId(m)) == name}
         witness = bool(former & {NodeId(m) for m in members["witnesses"]})
@@ -375,12 +394,13 @@ class Operator:
         former = {NodeId(m) for m in members["voters"] if name_of(NodeId(m)) == name} - {new}
         stale = {NodeId(m) for m in members["learners"] if name_of(NodeId(m)) == name} - {new}
         if new in members["voters"] and not former and not stale:
-            return
+            return []
         await self._change(
             members,
             voters={*members["voters"], new} - former,
             learners={*members["learners"]} - stale - {new},
         )
+        return sorted(former | stale)
 
     async def transfer(self, name: str) -> None:
         """Make the voter `name` the leader."""
