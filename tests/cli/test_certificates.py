@@ -9,12 +9,14 @@ import signal
 import ssl
 import subprocess
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 import incumbent
 from incumbent.cli import main
+from incumbent.cli.certificates import command as certificates
 from tests.examples import blocks
 from tests.net.ports import free_addresses
 
@@ -86,6 +88,37 @@ def test_the_files_are_the_owners_alone_and_a_renewal_keeps_the_key(
     assert "run the same command again" in capsys.readouterr().out
     changed = {file.name for file in files if file.read_bytes() != before[file.name]}
     assert changed == {"a.pem", "app.pem"}
+
+
+def test_a_new_ca_is_not_reported_like_a_renewal(tmp_path, capsys):
+    def run(*more):
+        assert main(["certificates", str(tmp_path), "--voter", "a", *more]) == 0
+        return capsys.readouterr().out
+
+    assert "NEW CA" in run()
+    second = run("--client", "app")
+    assert "NEW CA" not in second
+    assert "renewed for a." in second
+    assert "created for app" in second
+    for file in tmp_path.glob("ca.*"):
+        file.unlink()
+    third = run()
+    assert "NEW CA" in third
+    assert "renewed" not in third
+
+
+def test_a_certificate_is_not_called_valid_for_longer_than_its_ca(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(certificates, "AUTHORITY_DAYS", 10)
+    command = ["certificates", str(tmp_path), "--voter", "a"]
+    assert main([*command, "--days", "5"]) == 0
+    assert capsys.readouterr().err == ""
+    ca_end_s = ssl.cert_time_to_seconds(ssl._ssl._test_decode_cert(str(tmp_path / "ca.pem"))["notAfter"])
+    ca_end = f"{datetime.fromtimestamp(ca_end_s, UTC):%Y-%m-%d}"
+    assert main(command) == 0
+    output = capsys.readouterr()
+    assert f"valid until {ca_end}" in output.out
+    assert "run the same command again" not in output.out
+    assert f"the CA expires on {ca_end}" in output.err
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import argparse
 import json
+import ssl
 import string
 import subprocess
+import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -46,25 +48,44 @@ def certificates(arguments: argparse.Namespace) -> int:
     ca = directory / AUTHORITY
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _make_authority(ca, arguments.cluster)
+        existing = {file for file in names if Path(f"{directory / file}.pem").exists()}
+        is_new_ca = _make_authority(ca, arguments.cluster)
         for file, name in names.items():
             signed_by = ("-CA", f"{ca}.pem", "-CAkey", f"{ca}.key")
             _make_certificate(directory / file, name, "member", arguments.days, *signed_by)
     except OSError as error:
         raise InvalidInput("DIRECTORY", str(error), "use a writable directory") from error
-    expires = f"{datetime.now(UTC) + timedelta(days=arguments.days):%Y-%m-%d}"
+    now = datetime.now(UTC)
+    requested_end = now + timedelta(days=arguments.days)
+    ca_end = _expiry_of(ca)
+    expires = f"{min(requested_end, ca_end):%Y-%m-%d}"
+    is_limited_by_ca = ca_end.date() < requested_end.date() or ca_end <= now
+    if is_limited_by_ca:
+        when = "expired" if ca_end <= now else "expires"
+        warning = f"the CA {when} on {expires}, and no certificate works after that; create a new CA in another directory"
+        print(f"incumbent: warning: {warning}", file=sys.stderr)
     if arguments.json:
         made = {
             n: {"certificate": f"{directory / f}.pem", "key": f"{directory / f}.key"}
             for f, n in names.items()
         }
-        print(json.dumps({"ca": f"{ca}.pem", "expires": expires, "certificates": made}, indent=1))
+        output = {"ca": f"{ca}.pem", "new_ca": is_new_ca, "expires": expires, "certificates": made}
+        print(json.dumps(output, indent=1))
         return 0
     for file, name in names.items():
-        print(f"{directory / file}.pem and .key: for {name}, valid until {expires}")
-    print(f"{ca}.pem: the CA certificate; every voter and every client needs a copy")
+        action = "renewed" if file in existing and not is_new_ca else "created"
+        print(f"{directory / file}.pem and .key: {action} for {name}, valid until {expires}")
+    if is_new_ca:
+        print(f"{ca}.pem: the certificate of a NEW CA; every voter and every client needs a copy")
+    else:
+        print(f"{ca}.pem: the existing CA certificate, unchanged; every voter and every client needs a copy")
     print(f"{ca}.key: signs certificates; voters and clients do not need it, so keep it elsewhere")
-    print(f"To renew them before {expires}, run the same command again.")
+    if is_new_ca:
+        print(
+            "An existing cluster would reject these certificates: for that, use the directory with its ca.key."
+        )
+    if not is_limited_by_ca:
+        print(f"To renew them before {expires}, run the same command again.")
     return 0
 
 
@@ -95,13 +116,21 @@ def _names(cluster: str, voters: Sequence[str], clients: Sequence[str]) -> dict[
     return {voter: voter_name(voter, cluster) for voter in voters} | {client: client for client in clients}
 
 
-def _make_authority(ca: Path, cluster: str) -> None:
+def _make_authority(ca: Path, cluster: str) -> bool:
+    """Create the CA unless it exists. Returns whether it is new."""
     there = [Path(f"{ca}{suffix}").exists() for suffix in (".pem", ".key")]
     if any(there) and not all(there):
         fix = "restore the missing file, or use a new directory"
         raise InvalidInput("DIRECTORY", f"{ca.parent} has only one of ca.pem and ca.key", fix)
     if not any(there):
         _make_certificate(ca, f"authority of {cluster}", "authority", AUTHORITY_DAYS)
+    return not any(there)
+
+
+def _expiry_of(ca: Path) -> datetime:
+    """If the file has several certificates, this reads the first, which is the one that signs."""
+    _, _, not_after = _openssl("x509", "-in", f"{ca}.pem", "-noout", "-enddate").strip().partition("=")
+    return datetime.fromtimestamp(ssl.cert_time_to_seconds(not_after), UTC)
 
 
 def _make_certificate(file: Path, name: str, extensions: str, days: int, *signed_by: str) -> None:
