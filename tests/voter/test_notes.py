@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from incumbent.consensus.api import Note
+from incumbent.consensus.api import Note, ReplicaRefusedReason
 from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.protocols import PROTOCOLS, protocol_named
 from incumbent.voter.loop.notes import NETWORK_MEANINGS, NOTES_KEPT_MAX, NOTES_LOGGED_PER_SECOND_MAX, Notes
@@ -42,6 +42,21 @@ def test_every_code_is_logged_with_a_sentence(caplog: pytest.LogCaptureFixture, 
     for code in (*of_network, *map(str, protocol_named(protocol).notes)):
         Notes("a", StillClock(), protocol).add([Note(code, {})])
         assert re.fullmatch(f'node=a note={code} msg="[^"]+"', caplog.messages[-1])
+
+
+@pytest.mark.parametrize("code", [NoteCode.READ_REFUSED, NoteCode.PROPOSAL_REFUSED])
+def test_requests_to_a_follower_are_counted_but_leave_the_log_to_other_notes(caplog, code):
+    caplog.set_level(logging.INFO, "incumbent")
+    notes = Notes("a", StillClock())
+    redirection = Note(code, {"why": ReplicaRefusedReason.NOT_LEADER.value})
+    notes.add([redirection] * 100)
+    notes.add([Note(code, {"why": ReplicaRefusedReason.OVERLOADED.value})])
+    (line,) = caplog.messages
+    assert "overloaded" in line
+    assert notes.counts[code] == 101
+    caplog.set_level(logging.DEBUG, "incumbent")
+    notes.add([redirection])
+    assert "not_leader" in caplog.messages[-1]
 
 
 def test_a_flood_is_counted_cut_and_owned_up_to(caplog: pytest.LogCaptureFixture) -> None:

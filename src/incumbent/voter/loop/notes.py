@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 from collections import Counter, deque
 from collections.abc import Iterable
 from typing import Any, Final
 
-from incumbent.consensus.api import Note
+from incumbent.consensus.api import Note, ReplicaRefusedReason
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.protocols import protocol_named
 from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.ports import Clock
@@ -50,9 +52,11 @@ class Notes:
         for note in notes:
             self._kept.append(note)
             self.counts[note.code] += 1
-            self._log(note)
+            level = _level_of(note)
+            if logger.isEnabledFor(level):
+                self._log(note, level)
 
-    def _log(self, note: Note) -> None:
+    def _log(self, note: Note, level: int) -> None:
         second = self._clock.now_ns() // _SECOND_NS
         if second != self._second:
             if self._left_out:
@@ -68,7 +72,14 @@ class Notes:
         self._logged += 1
         meaning = self._meanings.get(note.code)
         sentence = f' msg="{meaning}"' if meaning else ""
-        logger.info("node=%s note=%s%s%s", self._node, note.code, _Facts(note), sentence)
+        logger.log(level, "node=%s note=%s%s%s", self._node, note.code, _Facts(note), sentence)
+
+
+def _level_of(note: Note) -> int:
+    """A follower rejects each request of a client that is looking for the leader. That is routine, and would hide the other notes."""
+    is_rejection = note.code in (NoteCode.PROPOSAL_REFUSED, NoteCode.READ_REFUSED)
+    is_redirection = is_rejection and note.facts.get("why") == ReplicaRefusedReason.NOT_LEADER.value
+    return logging.DEBUG if is_redirection else logging.INFO
 
 
 class _Facts:
