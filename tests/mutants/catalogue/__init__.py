@@ -11,6 +11,7 @@ from tests.mutants.catalogue.containers import CONTAINERS
 from tests.mutants.catalogue.data_clients import DATA_CLIENTS
 from tests.mutants.catalogue.disks import DISKS
 from tests.mutants.catalogue.django import DJANGO
+from tests.mutants.catalogue.doctors import DOCTORS
 from tests.mutants.catalogue.elections import ELECTIONS
 from tests.mutants.catalogue.engines import ENGINES
 from tests.mutants.catalogue.etcd import ETCD
@@ -92,6 +93,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *RESTORES,
     *RECIPES,
     *ENGINES,
+    *DOCTORS,
     *GATES,
     *ETCD,
     *KUBERNETES,
