@@ -15,6 +15,9 @@ UNITS: Final = {
     **dict.fromkeys(("h", "hour", "hours"), 3600.0),
     **dict.fromkeys(("d", "day", "days"), 86400.0),
 }
+TEXT_FIX: Final = "use a number of seconds, or a number with one unit, such as 500ms, 5s, 90m, 1h or 7d"
+"""Text may come from a command line or a file, where there is no timedelta."""
+OBJECT_FIX: Final = 'use a number of seconds, a timedelta, or a string such as "5s", "1h" or "7d"'
 _TEXT: Final = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?|\.[0-9]+)\s*([a-z]*)\s*", re.ASCII | re.IGNORECASE)
 
 
@@ -35,11 +38,8 @@ def seconds(field: str, value: Duration, least: float | None = None, most: float
     `field`."""
     found = _seconds(value)
     if found is None:
-        raise InvalidInput(
-            field,
-            f"{value!r} is not a duration",
-            'use a number of seconds, a timedelta, or a string such as "5s", "1h" or "7d"',
-        )
+        fix = TEXT_FIX if isinstance(value, str) else OBJECT_FIX
+        raise InvalidInput(field, f"{value!r} is not a duration", fix)
     if not (found > 0 if least is None else found >= least) or found > most or found == math.inf:
         lower = "above 0" if least is None else f"at least {least:g}"
         upper = "" if most == math.inf else f" and at most {most:g}"
