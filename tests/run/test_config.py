@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import socket
 import subprocess
@@ -16,6 +17,7 @@ from incumbent.cli.run.command import load_config
 from incumbent.errors import InvalidInput
 from incumbent.run import run_all
 from incumbent.run.entries import read_entries
+from incumbent.run.tree import children
 from tests.run.hosts import is_alive, until, until_written
 
 
@@ -183,3 +185,31 @@ def test_restart_false_runs_once_and_signals_are_forwarded(tmp_path):
         process.wait()
     seen = (tmp_path / "seen").read_text()
     assert (seen.count("INCUMBENT_TOKEN="), seen.count(f"local://{tmp_path}")) == (1, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="a pid namespace needs root")
+def test_first_process_of_a_container_reaps_orphans_and_keeps_the_exit_code(tmp_path):
+    script = "echo on > on; until [ -e done ]; do sleep 0.05; done; exit 3"
+    file = saved(
+        tmp_path,
+        f'url = "local://{tmp_path}/e"\n[elections.x]\ncommand = ["sh", "-c", "{script}"]\nrestart = false',
+    )
+    container = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
+    process = subprocess.Popen(
+        [*container, sys.executable, "-m", "incumbent", "run", "--config", file], cwd=tmp_path
+    )
+    try:
+        until_written(tmp_path / "on")
+        (first,) = children(process.pid)
+        subprocess.run(["nsenter", "-t", str(first), "-p", "sh", "-c", "sleep 300 & sleep 300 &"], check=True)
+        _, *orphans = children(first)
+        assert len(orphans) == 2
+        for pid in orphans:
+            os.kill(pid, signal.SIGKILL)
+        until(lambda: len(children(first)) == 1, "the orphans are reaped")
+        (tmp_path / "done").touch()
+        assert process.wait(30) == 3
+    finally:
+        process.kill()
+        process.wait()

@@ -10,7 +10,7 @@ import os
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from incumbent.errors import IncumbentError
 from incumbent.run import signals
@@ -19,12 +19,14 @@ from incumbent.run.environment import PRIVATE_URL, callers_environment
 from incumbent.run.options import EXIT_OWN_ERROR
 from incumbent.run.restarts import PAUSE_S_MAX, Restarts
 from incumbent.run.service_manager import ServiceManager
-from incumbent.run.tree import die_with_parent
+from incumbent.run.tree import children, die_with_parent
+from incumbent.system import linux
 from incumbent.system.linux import signal
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")
 
+REAP_AGAIN_S: Final = 0.02
 Entries: TypeAlias = Mapping[str, ElectionEntry]
 
 
@@ -65,7 +67,9 @@ class Supervisors:
                 self._running[name].task.add_done_callback(lambda _: self._changed.set())
 
     def _on_signal(self, number: int, *, from_terminal: bool) -> None:
-        if number == signal.SIGHUP:
+        if number == signal.SIGCHLD:
+            self._reap_orphans()
+        elif number == signal.SIGHUP:
             if not self._stopping:
                 self._reload()
         elif number in signals.ENDING:
@@ -75,9 +79,19 @@ class Supervisors:
         elif from_terminal:
             if number in signals.SUSPENDING:
                 signals.suspend(number)
-        elif number != signal.SIGCHLD:
+        else:
             for one in self._running.values():
                 one.send(number)
+
+    def _reap_orphans(self) -> None:
+        """A container's first process adopts orphans. The supervisors are left to asyncio, which needs their exit codes."""
+        if any(one.is_starting for one in self._running.values()):
+            asyncio.get_running_loop().call_later(REAP_AGAIN_S, self._reap_orphans)
+            return
+        supervisors = {one.pid for one in self._running.values()}
+        for pid in set(children(os.getpid())) - supervisors:
+            with suppress(ChildProcessError):
+                os.waitpid(pid, linux.os.WNOHANG)
 
     def _reload(self) -> None:
         try:
@@ -98,8 +112,13 @@ class _Running:
     def __init__(self, entry: ElectionEntry) -> None:
         self.entry = entry
         self.stopping = asyncio.Event()
+        self.is_starting = False  # the process may exist, but its pid isn't known yet
         self._process: asyncio.subprocess.Process | None = None
         self.task = asyncio.create_task(self._run())
+
+    @property
+    def pid(self) -> int | None:
+        return None if self._process is None else self._process.pid
 
     def stop(self) -> None:
         if not self.stopping.is_set():
@@ -129,6 +148,7 @@ class _Running:
         environment, parent = callers_environment(), os.getpid()
         if self.entry.url is not None:
             environment[PRIVATE_URL] = self.entry.url
+        self.is_starting = True
         try:
             # It inherits the signal mask, so a signal that arrives during its start waits for it.
             self._process = await asyncio.create_subprocess_exec(
@@ -139,9 +159,12 @@ class _Running:
         except Exception as error:
             logger.error("%s: the supervisor cannot be started: %r", self.entry.name, error)
             return EXIT_OWN_ERROR
+        finally:
+            self.is_starting = False
         if self.stopping.is_set():
             self.send(signal.SIGTERM)
         code = await self._process.wait()
+        self._process = None
         return 128 - code if code < 0 else code
 
 
