@@ -46,6 +46,8 @@ class TokenFile:
         try:
             self._keep_directory()
             write_atomically(self.path, b"%d\n" % token, durable=False, unfinished=beside)
+            if self.own is not None:
+                self.path.chmod(0o644)  # whatever the umask is, for the same reason as the directory
         except OSError as error:
             raise self._unwritable(error.strerror) from error
 
