@@ -6,6 +6,7 @@ import fcntl
 import os
 import pty
 import select
+import signal
 import subprocess
 import sys
 import termios
@@ -134,3 +135,37 @@ def test_ctrl_z_and_fg_work_in_the_callers_shell(hosts: Hosts) -> None:
     screen.until("suspended=148")
     screen.type("7\n")
     assert screen.process.wait(30) == 7
+
+
+@pytest.mark.parametrize("options", [(), ("--isolate",)])
+def test_ctrl_c_reaches_a_program_with_its_own_process_group(hosts, options):
+    if options and os.geteuid() != 0:
+        pytest.skip("a pid namespace needs root")
+    screen = Screen(hosts, "timeout", "300", "sh", "-c", "echo ready; exec sleep 300", options=options)
+    screen.until("ready")
+    screen.type("\x03")
+    assert screen.process.wait(30) == -signal.SIGINT
+
+
+SCRIPT = ("bash", "-c", '"$@"; echo "continued after $?"', "bash")
+
+
+def test_ctrl_c_stops_the_calling_script_of_a_leader_and_of_a_standby(hosts):
+    hosts.before = SCRIPT
+    leader = Screen(hosts, "sh", "-c", "echo ready; exec sleep 300")
+    leader.until("ready")
+    standby = Screen(hosts, "true")
+    until(lambda: candidates(hosts) == 2, "it waits")
+    for screen in (standby, leader):
+        screen.type("\x03")
+        assert screen.process.wait(30) == -signal.SIGINT
+        assert not screen.sees("continued")
+    assert candidates(hosts) == 0
+
+
+def test_calling_script_continues_if_the_program_handles_ctrl_c(hosts):
+    hosts.before = SCRIPT
+    screen = Screen(hosts, "sh", "-c", "trap 'exit 3' INT; echo ready; while :; do sleep 0.1; done")
+    screen.until("ready")
+    screen.type("\x03")
+    screen.until("continued after 3")

@@ -11,6 +11,7 @@ from tests.leadership.campaign.test_work import WITH_UVLOOP
 from tests.platforms import workflow
 from tests.recipes.test_other_locks_guide import OTHER_LOCKS
 from tests.run.test_huey import HUEY
+from tests.run.test_limits import KERNEL
 from tests.servers import (
     apiservers,
     browser,
@@ -70,6 +71,7 @@ ALL = CI | {
     "uWSGI with Python 3.12": partial(programs.uwsgi, "3.12.12"),
     "An imitation of S3": partial(programs.installed, S3),
     "RedBeat": partial(programs.installed, REDBEAT),
+    "User-mode Linux": partial(debian, KERNEL),
     "huey": partial(programs.installed, HUEY),
     "Dask, debugpy and RQ": partial(programs.installed, TOOLS),
     **{

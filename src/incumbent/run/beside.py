@@ -47,7 +47,10 @@ class HealthCommand:
         start_s: float,
         watched: Callable[[], CommandTree | None],
     ) -> None:
-        """`watched`: the present tree of COMMAND. For `start_s` after its start, failures do not count before a first success."""
+        """`watched` returns COMMAND's tree while it is in service, and otherwise None.
+
+        For `start_s` after its start, failures do not count before a first success.
+        """
         self._launcher = launcher
         self._script = script
         self._limit_s = limit_s
@@ -62,10 +65,11 @@ class HealthCommand:
 
     async def is_healthy(self) -> bool:
         watched = self._watched()
-        if watched is None or not watched.runs:
+        if watched is None:
             return True
         if self._tree is not None:
-            await self._tree.wait_dead()
+            if self._tree.runs:
+                await asyncio.shield(self._tree.dead)
             if self._tree.watchdog_gone:
                 logger.warning("the watchdog of the health command is gone; starting another")
                 self.close()
@@ -75,8 +79,10 @@ class HealthCommand:
         began_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
         self._tree.hold(began_ns + round(self._limit_s * 1e9))
         self._tree.start(0)
-        await self._tree.wait_dead()
-        code = self._tree.dead.result().code
+        # Unlike `wait_dead`, this can be cancelled, so a check that hangs doesn't delay the exit.
+        code = (await asyncio.shield(self._tree.dead)).code
+        if self._watched() is not watched:
+            return True  # it began to stop during the check
         if code == 0:
             self._healthy_once = watched
             return True

@@ -54,9 +54,12 @@ class CommandTree:
         self._ready = asyncio.Event()
         self._refused: int | None = None
         self.dead: asyncio.Future[TreeEnd] = self._loop.create_future()
+        self.is_stopping = False  # whether STOP was sent
+        self.lingers = False  # whether COMMAND has exited by itself, and has left processes behind
+        self._linger_s = plan.stop_grace_ns / NS_PER_S
         self.started = False  # whether START was sent
         self._started_s = 0.0
-        self.in_cgroup = False
+        self.in_cgroup = False  # whether the tree has a cgroup; see also `TreePlan.joins_cgroup`
         self.watchdog_gone = False  # if so, the caller must prepare another tree for the next start
         self._pid: int | None = None
         self._isolates = True
@@ -154,6 +157,10 @@ class CommandTree:
     def signal(self, number: int) -> None:
         self._order(TreeOrder.SIGNAL, number)
 
+    def signal_own_group(self, number: int) -> None:
+        """Signal COMMAND's process group if it has created one, which the terminal's signals don't reach."""
+        self._order(TreeOrder.SIGNAL_GROUP, number)
+
     def is_suspended(self) -> bool:
         if self._pid is None:
             return False
@@ -162,7 +169,18 @@ class CommandTree:
 
     def stop(self, grace_s: float) -> None:
         """SIGTERM now, and SIGKILL after the grace."""
+        self.is_stopping = True
         self._order(TreeOrder.STOP, round(grace_s * NS_PER_S))
+
+    def hurry(self) -> None:
+        """Stop the processes that COMMAND leaves behind as soon as it has exited."""
+        self._linger_s = 0.0
+        if self.lingers:
+            self._stop_leftovers()
+
+    def _stop_leftovers(self) -> None:
+        if self.runs:
+            self.stop(self._plan.stop_grace_ns / NS_PER_S)
 
     def close(self) -> None:
         """Without a tree, the watchdog ends. With one, it ends the tree first."""
@@ -171,7 +189,7 @@ class CommandTree:
         self._channel.close()
         if self.watchdog_gone and self.in_cgroup and not self.runs:
             Cgroup(Path(self._plan.cgroup)).remove()
-        self._watchdog.returncode = 0  # it ends by itself, and `reap_orphans` takes its exit code
+        self._watchdog.returncode = 0  # it ends by itself, and `reap` takes its exit code
 
     def _order(self, order: TreeOrder, value: int) -> None:
         with suppress(
@@ -202,15 +220,17 @@ class CommandTree:
                 pass
             case TreeReport.STARTED:
                 self._pid = value
-                kind = "a cgroup" if self.in_cgroup else "a subreaper"
+                kind = "a cgroup" if self.in_cgroup and self._plan.joins_cgroup else "a subreaper"
                 logger.info("process %d runs %s; %s holds its process tree", value, self._plan.name, kind)
             case TreeReport.REFUSED:
                 self._refused = value
                 if value == 0:  # nothing was forked
                     self._end()
+            case TreeReport.LINGERS:
+                self.lingers = True
+                self._loop.call_later(self._linger_s, self._stop_leftovers)
             case TreeReport.LEFT if not self._plan.repeated:
-                name, grace_s = self._plan.name, self._plan.stop_grace_ns / NS_PER_S
-                logger.warning("%s left process %d running, which has %g s to exit", name, value, grace_s)
+                self._report_leftover(value)
             case TreeReport.UNDEAD:
                 logger.error(
                     "process %d survived SIGKILL: it is blocked in the kernel, or belongs to another user. "
@@ -219,6 +239,15 @@ class CommandTree:
                 )
             case TreeReport.DEAD:
                 self._end(value)
+
+    def _report_leftover(self, pid: int) -> None:
+        """A job's output may be incomplete although its exit code is 0, so that is an error, which --quiet shows."""
+        grace_s = self._plan.stop_grace_ns / NS_PER_S
+        text = f"{self._plan.name} left process {pid} running, which has {grace_s:g} s at most to exit on SIGTERM"
+        if self._plan.lingers:
+            logger.error("%s. If it must finish, have COMMAND wait for it, or raise --stop-grace", text)
+        else:
+            logger.warning("%s", text)
 
     def _end(self, code: int = KILLED) -> None:
         self._proofs.living.discard(self._plan.id)
@@ -239,9 +268,7 @@ class CommandTree:
         cgroup = Cgroup(Path(self._plan.cgroup)) if self.in_cgroup else None
         told_s: float | None = self._loop.time() + UNDEAD_S
         while True:
-            if cgroup is not None:
-                cgroup.kill()
-            left = end_orphans()
+            left = end_orphans(cgroup)
             if not left and (cgroup is None or cgroup.is_empty()):
                 break
             if told_s is not None and self._loop.time() >= told_s:

@@ -7,12 +7,11 @@ and a shell has no job control.
 from __future__ import annotations
 
 import ctypes
-import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from incumbent.run.orders import exit_code
-from incumbent.run.tree import has_children
+from incumbent.run.tree import has_children, reap
 from incumbent.system.linux import c_library, os, signal
 
 CLONE_NEWNS: Final = 0x00020000  # linux/sched.h
@@ -26,10 +25,11 @@ def isolate_children() -> None:
     _check(_LIBC.unshare(CLONE_NEWPID))
 
 
-def become_command(unused: Iterable[int], grace_ns: int) -> None:
+def become_command(unused: Iterable[int], on_ended: Callable[[int], None]) -> None:
     """Called in the first process of the namespace. Returns in a child of it, which is to execute COMMAND.
 
-    The first process closes the descriptors in `unused`, passes signals on, reaps, and ends with COMMAND's exit code, at most `grace_ns` after COMMAND.
+    The first process closes the descriptors in `unused`, forwards signals and reaps. It calls `on_ended` with COMMAND's wait
+    status, and exits when no other process is left.
     """
     _check(_LIBC.unshare(CLONE_NEWNS))
     _check(_LIBC.mount(None, b"/", None, MS_PRIVATE_ALL, None))
@@ -42,20 +42,15 @@ def become_command(unused: Iterable[int], grace_ns: int) -> None:
     for fd in unused:
         os.close(fd)
     code: int | None = None
-    until_s = float("inf")
     while True:
-        try:
-            while (found := os.waitpid(-1, os.WNOHANG))[0]:
-                if found[0] == command:
-                    code = exit_code(found[1])
-                    until_s = time.monotonic() + grace_ns / 1e9
-                    os.kill(-1, signal.SIGTERM)  # every other process of the namespace
-        except (ChildProcessError, ProcessLookupError):
-            pass
-        if code is not None and (not has_children() or time.monotonic() >= until_s):
+        status = reap().get(command)
+        if code is None and status is not None:
+            code = exit_code(status)
+            on_ended(status)
+        if code is not None and not has_children():
             os._exit(code)
-        info = signal.sigtimedwait(heard, 0.1 if code is not None else 3600.0)
-        if info is not None and info.si_signo != signal.SIGCHLD and info.si_code <= 0 and code is None:
+        info = signal.sigwaitinfo(heard)
+        if info.si_signo != signal.SIGCHLD and info.si_code <= 0 and code is None:
             os.kill(command, info.si_signo)  # one of the terminal has reached COMMAND already
 
 

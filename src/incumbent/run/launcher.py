@@ -17,7 +17,7 @@ from incumbent.run.options import RunOptions
 from incumbent.run.orders import TreePlan
 from incumbent.run.token_file import TOKEN_FILE, TokenFile
 from incumbent.system.capabilities import why_no_run
-from incumbent.system.cgroup import own_cgroup
+from incumbent.system.cgroup import has_limits, own_cgroup
 from incumbent.system.process import process_start_ticks
 
 
@@ -38,6 +38,7 @@ class Launcher:
             "" if above is None else str(above / f"incumbent-{os.getpid()}-{os.urandom(4).hex()}-")
         )
         self.token_file = token_file
+        self._cgroup = above
         self._options = options
         self._environment = {**callers_environment(), TOKEN_FILE: str(token_file.path)}
         self._inherited = inherited
@@ -49,6 +50,8 @@ class Launcher:
         options = self._options
         plan = replace(
             self._plan("COMMAND", options.command, options.grace, options.stop_grace),
+            lingers=not options.restart,
+            is_job=options.is_job,
             isolated=options.isolate,
             leftover=str(self.token_file.own or ""),
         )
@@ -74,6 +77,7 @@ class Launcher:
             command=list(command),
             environment=self._environment,
             cgroup=f"{self.proofs.cgroups}{number}" if self.proofs.cgroups else "",
+            joins_cgroup=self._cgroup is not None and not has_limits(self._cgroup),
             grace_ns=round(grace_s * NS_PER_S),
             stop_grace_ns=round(stop_grace_s * NS_PER_S),
         )

@@ -10,6 +10,8 @@ from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
 
 TTL_S: Final = 5.0
+RECOMMENDED_TTL_S: Final = 30.0
+"""Outlasts the restart of a server, which the default doesn't."""
 STOP_GRACE_S: Final = 8.0
 """Docker and Kubernetes kill a container 10 s or more after they asked it to end."""
 GRACE_PARTS: Final = 4
@@ -37,6 +39,7 @@ COMMAND is stopped with SIGTERM, followed by SIGKILL:
   when leadership is lost  after --grace, before the lease expires
   on SIGTERM               after --stop-grace; the lease is renewed until COMMAND has exited
   at --time-limit          the same as on SIGTERM; with --restart, it then starts again
+With --once-per or --time-limit, and without --restart, COMMAND's child processes get SIGTERM with it.
 Other signals are forwarded to COMMAND.
 
 exit codes: COMMAND's own, 128 + N if signal N killed it, or
@@ -80,7 +83,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--stop-grace",
         metavar="S",
-        help=f"time for COMMAND to exit on SIGTERM, or to step down (default: {STOP_GRACE_S:g})",
+        help="time for COMMAND to exit on SIGTERM or to step down, and without --restart, for processes "
+        f"that it leaves behind to finish (default: {STOP_GRACE_S:g})",
     )
     add(
         "--fenced",
@@ -133,6 +137,7 @@ class RunOptions:
     wait: float | None
     time_limit: float | None
     ttl: float
+    has_default_ttl: bool
     grace: float
     stop_grace: float
     fenced: bool
@@ -145,6 +150,11 @@ class RunOptions:
     isolate: bool
     candidate: str | None
     token_file: str | None
+
+    @property
+    def is_job(self) -> bool:
+        """Whether the options show that COMMAND is meant to finish. Any other COMMAND may be a service."""
+        return not self.restart and (self.once_per is not None or self.time_limit is not None)
 
     @classmethod
     def of(cls, url: str, given: argparse.Namespace, http: tuple[str, int] | None = None) -> RunOptions:
@@ -181,6 +191,7 @@ class RunOptions:
             wait=wait if given.wait is None else seconds("--wait", given.wait, 0.0),
             time_limit=time_limit,
             ttl=ttl,
+            has_default_ttl=given.ttl is None,
             grace=grace,
             stop_grace=_time("--stop-grace", given.stop_grace, STOP_GRACE_S),
             fenced=given.fenced,

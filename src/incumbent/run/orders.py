@@ -22,6 +22,7 @@ class TreeOrder(IntEnum):
     SIGNAL = 3  # send this signal to COMMAND
     STOP = 4  # end the tree: SIGTERM now, SIGKILL after so many nanoseconds
     CLOSE = 5  # no other order follows. Without it, the end of the socket means that the supervisor is dead
+    SIGNAL_GROUP = 6  # send this signal to COMMAND's process group, if COMMAND has created one
 
 
 class TreeReport(IntEnum):
@@ -32,7 +33,8 @@ class TreeReport(IntEnum):
     REFUSED = 3  # COMMAND was not started: an errno, or 0 if the time to live was over
     UNDEAD = 4  # this process lives on although it was killed
     DEAD = 5  # every process of the tree is dead; COMMAND's exit code
-    LEFT = 6  # COMMAND has ended, and has left this process behind
+    LEFT = 6  # COMMAND has ended, and this process that it left behind is being stopped
+    LINGERS = 7  # COMMAND has exited by itself, and its other processes continue until STOP
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +50,9 @@ class TreePlan:
     cgroup: str  # the directory to create; "" = none
     grace_ns: int  # after a loss, from SIGTERM to SIGKILL
     stop_grace_ns: int  # for those who outlive COMMAND
+    joins_cgroup: bool = True  # if not, processes are only moved there to be killed
+    lingers: bool = False  # if COMMAND exits by itself, its other processes may continue
+    is_job: bool = False  # SIGTERM goes to the whole tree, because a shell's trap waits for the shell's child
     isolated: bool = False  # in a pid namespace of its own
     repeated: bool = (
         False  # START may come again once the tree is dead; from the second time on there is no terminal

@@ -28,12 +28,18 @@ NOT_FORWARDED: Final = signals_named(
 """These cannot be caught, or report a fault of the process that receives them."""
 WATCHED: Final = frozenset(signal.valid_signals()) - NOT_FORWARDED
 
+INTERRUPTED: Final = 130
+"""The exit code that shells report for a process that SIGINT has killed."""
+
 _continued = threading.Event()  # whether SIGCONT arrived after the last suspending signal
+_had_ctrl_c = threading.Event()
 
 
 def block() -> None:
     """Block the signals in this thread, and in those that it starts from now on. Call it before any other thread runs."""
     signal.pthread_sigmask(signal.SIG_BLOCK, WATCHED)
+    if not is_ignored(signal.SIGINT):
+        signal.signal(signal.SIGINT, signal.SIG_DFL)  # for `die_of_ctrl_c`
 
 
 def is_ignored(number: int) -> bool:
@@ -44,9 +50,19 @@ def is_ignored(number: int) -> bool:
 def suspend(number: int) -> None:
     """Take the default action for a suspending signal, so that the shell sees its job stop."""
     if not _continued.is_set() and signal.SIGCONT not in signal.sigpending():
-        signal.raise_signal(number)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
-        signal.pthread_sigmask(signal.SIG_BLOCK, {number})
+        _take_default_action(number)
+
+
+def die_of_ctrl_c(code: int) -> None:
+    """If Ctrl-C caused this exit code, die of SIGINT. A calling shell reports the same code, but only then stops its script."""
+    if code == INTERRUPTED and _had_ctrl_c.is_set():
+        _take_default_action(signal.SIGINT)
+
+
+def _take_default_action(number: int) -> None:
+    signal.raise_signal(number)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
+    signal.pthread_sigmask(signal.SIG_BLOCK, {number})
 
 
 class OnSignal(Protocol):
@@ -64,6 +80,8 @@ def watch(on_signal: OnSignal) -> None:
                 _continued.set()
             elif info.si_signo in SUSPENDING:
                 _continued.clear()
+            elif info.si_signo == signal.SIGINT and _is_from_terminal(info):
+                _had_ctrl_c.set()
             with suppress(RuntimeError):  # the loop is closed: this process ends
                 loop.call_soon_threadsafe(
                     partial(on_signal, info.si_signo, from_terminal=_is_from_terminal(info))

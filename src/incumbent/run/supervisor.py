@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
 import time
 from collections.abc import AsyncIterator
@@ -28,19 +27,22 @@ from incumbent.recipes.schedule import wall_s
 from incumbent.run import signals
 from incumbent.run.beside import HealthCommand, stand_by
 from incumbent.run.command_tree import LOOK_EVERY_S, CommandTree, TreeEnd
+from incumbent.run.exit_limit import ExitLimit
 from incumbent.run.launcher import Launcher
 from incumbent.run.once_per import OncePer
 from incumbent.run.options import (
-    EXIT_CANNOT_EXECUTE,
     EXIT_NOT_FOUND,
     EXIT_NOT_LEADING,
+    EXIT_OWN_ERROR,
     EXIT_TIME_LIMIT,
+    RECOMMENDED_TTL_S,
     RunOptions,
 )
+from incumbent.run.refusal import missing_interpreter, start_failure
 from incumbent.run.restarts import Restarts
 from incumbent.run.service_manager import ServiceManager
 from incumbent.run.terminal import SavedTerminal, has_terminal
-from incumbent.run.tree import become_subreaper, reap_orphans
+from incumbent.run.tree import become_subreaper, reap
 from incumbent.run.url_source import UrlSource
 from incumbent.server.board import Board
 from incumbent.server.http import TEXT, PageAnswer, StatusServer
@@ -62,6 +64,7 @@ RECONNECT_S_MAX: Final = 8.0
 URL_LOOK_S: Final = 0.5
 HEALTH_LIMIT: Final = 0.9
 """The health command is killed before `leadership` stops waiting for it, so that the log has its exit code."""
+TOO_LATE: Final = "COMMAND was not started, because the lease was about to expire"
 
 
 def _exit_error(code: int) -> str:
@@ -110,12 +113,14 @@ class Supervisor:
             None  # the exit code, once this process was told to stop while COMMAND did not run
         )
         self._waited_in_vain = False  # it was not elected, although the engine works
-        self._finished = False  # COMMAND has ended, and its exit code is to be returned
+        self._finished: int | None = None  # COMMAND's exit code, once it is to be returned
+        self._exit_limit = ExitLimit(self._conclude, launcher.token_file)
         self._ready = False  # it stands or leads, and was not told to stop
         self._restarts = options.restart
         self._no_restart_until = 0.0  # COMMAND's exit until then is its response to a stop signal
         self._had_terminal = has_terminal()
         self._connecting = RetryReport(None)
+        self._is_unreachable = False  # connecting has failed, and only --wait has it tried again
         self._cluster: Cluster | None = None
         self._started = wall_s()
         self._once_per: OncePer | None = None
@@ -136,16 +141,34 @@ class Supervisor:
             logger.info("not running COMMAND, because another candidate is ahead in the queue")
             return EXIT_NOT_LEADING
         except LeadershipLost as lost:
-            logger.error("%s", lost)
+            logger.error("%s", self._explain(lost))
             return EXIT_NOT_LEADING
         finally:
             alive.cancel()
+
+    def _conclude(self) -> int:
+        """Return the exit code in place of `run`, which is still disconnecting. Called on the exit limit's thread."""
+        if self._gave_up is not None:
+            return self._gave_up
+        if self._finished is not None:
+            return self._finished
+        logger.error("leadership ended before COMMAND did")
+        return EXIT_NOT_LEADING
+
+    def _explain(self, lost: LeadershipLost) -> str:
+        options = self._options
+        if lost.reason != Reason.RENEW_TIMEOUT or not options.has_default_ttl:
+            return str(lost)
+        return (
+            f"{lost}. The default TTL of {options.ttl:g} s doesn't outlast a restart of the engine, "
+            f"so add --ttl {RECOMMENDED_TTL_S:g}"
+        )
 
     # --- signals --------------------------------------------------------------------------------------------------
 
     def _on_signal(self, number: int, *, from_terminal: bool) -> None:
         if number == signal.SIGCHLD:
-            reap_orphans()
+            reap()
             return
         tree = self._tree
         # Without a terminal, SIGHUP asks a service to reload, and is often sent to all hosts.
@@ -155,6 +178,7 @@ class Supervisor:
         if tree is None or not tree.runs:
             if ends:
                 self._give_up(128 + number)
+                self._exit_limit.start(self._standby_grace_s())
             elif number == signal.SIGTSTP or (number in signals.SUSPENDING and from_terminal):
                 signals.suspend(number)
         elif number == signal.SIGTERM:
@@ -164,13 +188,17 @@ class Supervisor:
         else:
             hung_up = number == signal.SIGHUP and not has_terminal()
             if ends and (from_terminal or hung_up or number == signal.SIGINT):
-                self._restarts, self._interrupted = False, True
+                self._restarts = False
+                self._interrupted = True
+                tree.hurry()
             self._forward(tree, number, from_terminal=from_terminal)
 
     def _forward(self, tree: CommandTree, number: int, *, from_terminal: bool) -> None:
-        if from_terminal:  # COMMAND has received it already
+        if from_terminal:  # COMMAND has received it already, unless it has left our process group
             if number in signals.SUSPENDING:
                 signals.suspend(number)
+            else:
+                tree.signal_own_group(number)
             return
         tree.signal(number)
         if number in signals.GRACEFUL:
@@ -190,6 +218,14 @@ class Supervisor:
         elif time.monotonic() < until:
             asyncio.get_running_loop().call_later(LOOK_EVERY_S, self._follow_suspension, tree, number, until)
 
+    def _is_stop_requested(self) -> bool:
+        """Whether a signal has asked the running COMMAND to stop."""
+        return not self._ready or self._interrupted or time.monotonic() < self._no_restart_until
+
+    def _standby_grace_s(self) -> float:
+        options = self._options
+        return 0.0 if options.standby is None else min(options.grace, options.stop_grace)
+
     # --- giving up ----------------------------------------------------------------------------------------
 
     def _wait_limit(self) -> AbstractContextManager[None]:
@@ -206,18 +242,21 @@ class Supervisor:
         if self._began or self._waited_in_vain or self._gave_up is not None:
             return
         error = self._connecting.error if self._cluster is None else self._cluster.last_error
+        code = EXIT_NOT_LEADING
         if error is not None:
             logger.error("not elected within %g s: %s", limit_s, in_words(error))
+            if self._cluster is None and self._is_unreachable:
+                code = EXIT_OWN_ERROR  # as without --wait; callers take 75 to mean that another host runs COMMAND
         elif not self._ready:
             logger.error("not elected within %g s: the engine has not responded yet", limit_s)
         else:
             logger.info("not elected within %g s", limit_s)
             self._waited_in_vain = True
-        self._give_up(EXIT_NOT_LEADING)
+        self._give_up(code)
 
     def _give_up(self, code: int) -> None:
         """Leave the election. COMMAND does not run."""
-        if self._gave_up is None and not self._finished:
+        if self._gave_up is None and self._finished is None:
             assert self._leading is not None
             self._gave_up = code
             self._say_stopping()
@@ -245,7 +284,7 @@ class Supervisor:
                         return await self._stand(connection)
                 except (EngineUnavailable, NotAllowed) as error:
                     # The file may have changed before the server did, so the new URL gets more than one try.
-                    if not self._url_changed or self._finished or self._gave_up is not None:
+                    if not self._url_changed or self._finished is not None or self._gave_up is not None:
                         raise
                     if self._cluster is None or isinstance(error, NotAllowed):
                         logger.warning("%s; trying again", error)
@@ -271,6 +310,9 @@ class Supervisor:
             )
             if not await self._once_per.is_due():
                 return EXIT_NOT_LEADING
+            if cause := missing_interpreter(options.command[0]):
+                logger.error("%s", cause)
+                return EXIT_NOT_FOUND  # without using up the period, so that another host can run it
         self._ready = True
         self._manager.say("READY=1", "STATUS=waiting to be elected")
         try:
@@ -290,7 +332,7 @@ class Supervisor:
             except LeadershipLost as lost:
                 if not self._restarts:
                     raise
-                logger.warning("%s; campaigning again", lost)
+                logger.warning("%s; campaigning again", self._explain(lost))
             self._manager.say("STATUS=waiting to be elected")
             await sleep(STAND_AGAIN_S)
             await self._prepare()
@@ -320,7 +362,7 @@ class Supervisor:
             following.cancel()
 
     async def _connected(self, stack: AsyncExitStack) -> Cluster:
-        """A service may start before its engine, so with --restart it tries again."""
+        """Connect. With --restart or --wait, try again: a service may start before its engine, and a job during its restart."""
         while True:
             self._url = self._source.url
             connecting = connect_supervisor(self._url, ttl=self._options.ttl, trees=self._launcher.proofs)
@@ -330,7 +372,9 @@ class Supervisor:
             except EngineUnavailable as error:
                 self._connecting.note(error)
                 if not self._restarts:
-                    raise
+                    if not self._options.wait or self._url_changed:
+                        raise
+                    self._is_unreachable = True
                 logger.warning("%s; trying again", error)
                 self._manager.say("READY=1", "STATUS=waiting for the engine")
                 await sleep(STAND_AGAIN_S)
@@ -345,11 +389,18 @@ class Supervisor:
             options.health,
             limit_s=options.ttl / PROBE_PARTS * HEALTH_LIMIT,
             start_s=options.health_start,
-            watched=lambda: self._tree,
+            watched=self._tree_in_service,
         )
         stack.callback(health.close)
         await health.prepare()
         return health
+
+    def _tree_in_service(self) -> CommandTree | None:
+        """A program that is stopping closes its ports first, so a failed health check then means nothing."""
+        tree = self._tree
+        if tree is None or not tree.runs or tree.is_stopping or tree.lingers or self._is_stop_requested():
+            return None
+        return tree
 
     def _election(self, cluster: Cluster, health: HealthCommand | None) -> Election:
         options = self._options
@@ -382,11 +433,14 @@ class Supervisor:
             while True:
                 end, lived_s = await self._run_once(term)
                 if not self._restarts or end.refused or time.monotonic() < self._no_restart_until:
-                    self._finished, code = True, self._code(end)
-                    self._report_outcome(term, code)
-                    return code
+                    self._finished = self._code(end)
+                    self._report_outcome(term, self._finished)
+                    if self._is_stop_requested():
+                        self._exit_limit.start()
+                    return self._finished
                 if end.refused == 0:
-                    return None  # the lease was almost over
+                    logger.error(TOO_LATE)
+                    return None
                 pause_s = restarts.pause_s(lived_s)
                 if pause_s is None:
                     logger.error("%s keeps exiting (exit code %d); letting another host lead", name, end.code)
@@ -401,7 +455,7 @@ class Supervisor:
 
     def _report_outcome(self, term: Term, code: int) -> None:
         """Tell the history whether COMMAND finished, failed or was stopped."""
-        was_stopped = not self._ready or time.monotonic() < self._no_restart_until or self._interrupted
+        was_stopped = self._is_stop_requested()
         # Stopping a service is normal, but a stopped job has lost its period's run.
         if self._once_per is None:
             has_failed = code != 0 and not self._skipped and not was_stopped
@@ -422,6 +476,8 @@ class Supervisor:
             return await self._run_in_terminal(tree, term), tree.lives_s
         finally:
             self._close_tree()
+            if not self._restarts and (tree.is_stopping or self._is_stop_requested()):
+                self._exit_limit.start()
 
     async def _run_in_terminal(self, tree: CommandTree, term: Term) -> TreeEnd:
         terminal, interrupted = SavedTerminal(), True
@@ -471,7 +527,7 @@ class Supervisor:
     async def _within_time_limit(self, tree: CommandTree) -> TreeEnd:
         options = self._options
         await asyncio.wait({tree.dead}, timeout=options.time_limit)
-        if tree.dead.done() or not self._ready:  # a SIGTERM is already stopping it
+        if tree.dead.done() or tree.is_stopping or tree.lingers:
             return await asyncio.shield(tree.dead)
         logger.error(
             "%s: stopping COMMAND, which has reached its --time-limit of %g s",
@@ -486,13 +542,12 @@ class Supervisor:
             case None:
                 return end.code
             case 0:
-                logger.error("COMMAND was not started, because the lease was about to expire")
+                logger.error(TOO_LATE)
                 return EXIT_NOT_LEADING
-            case errno.ENOENT:
-                return EXIT_NOT_FOUND
-            case _:
-                logger.error("COMMAND cannot be executed: %s", os.strerror(end.refused))
-                return EXIT_CANNOT_EXECUTE
+            case error:
+                code, cause = start_failure(self._options.command[0], error)
+                logger.error("%s", cause)
+                return code
 
     def _page_ready(self, _: str) -> PageAnswer:
         if self._ready and not self._is_rejected():

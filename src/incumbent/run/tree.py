@@ -7,11 +7,12 @@ double forks hide nothing, and "no child is left" proves that the whole tree is 
 from __future__ import annotations
 
 import ctypes
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from incumbent.system.cgroup import Cgroup
 from incumbent.system.helper_call import helper_mark
 from incumbent.system.linux import c_library, os, signal
 from incumbent.system.process_control import KILL
@@ -100,25 +101,45 @@ def terminate(pid: int) -> None:
     send(pid, signal.SIGCONT)
 
 
-def end_orphans() -> list[int]:
+def signal_own_group(pid: int, number: int) -> None:
+    """Send a signal to the process group that this process has created, if there is one."""
+    with suppress(ProcessLookupError, PermissionError):
+        os.killpg(pid, number)
+
+
+def kill(pids: Iterable[int], cgroup: Cgroup | None) -> None:
+    """Kill these processes, and all in the cgroup. Another user's process can only be killed by moving it there."""
+    if cgroup is not None:
+        cgroup.kill()
+    for pid in pids:
+        if not send(pid, signal.SIGKILL) and cgroup is not None:
+            with suppress(OSError):  # it has exited, or will be reported as a survivor
+                cgroup.join(pid)
+                cgroup.kill()
+
+
+def end_orphans(cgroup: Cgroup | None) -> list[int]:
     """Kill the descendants that this process adopted, and reap the dead ones. Returns those that still live.
 
     The helpers that this process started itself are spared: their environment has a mark (`incumbent.system.helper_call`).
     """
-    reap_orphans()
+    reap()
     left = [pid for pid in children(os.getpid()) if not _is_helper(pid)]
-    for pid in left:
-        for below in (*descendants(pid), pid):
-            send(below, signal.SIGKILL)
+    kill([below for pid in left for below in (*descendants(pid), pid)], cgroup)
     return left
 
 
-def reap_orphans() -> None:
-    """The first process of a container, and every subreaper, has to take the exit codes of the dead ones that it adopted."""
-    # A helper's exit code may be taken here, too: `subprocess` allows for that.
+def reap() -> dict[int, int]:
+    """Collect all dead children, as a subreaper or a container's first process must. Returns their wait statuses by pid."""
+    # This can take a helper's exit code too, which `subprocess` tolerates.
+    statuses = dict[int, int]()
     with suppress(ChildProcessError):
-        while os.waitpid(-1, os.WNOHANG)[0]:
-            pass
+        while True:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+            if not pid:
+                break
+            statuses[pid] = status
+    return statuses
 
 
 def _is_helper(pid: int) -> bool:

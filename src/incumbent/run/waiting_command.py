@@ -10,6 +10,7 @@ import os
 import shutil
 from collections.abc import Collection
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -44,18 +45,19 @@ class WaitingCommand:
         watchdog = os.getpid()
         reading, self._token = os.pipe()
         self._result, writing = os.pipe()
+        self._status, status_fd = linux.os.pipe2(linux.os.O_NONBLOCK | linux.os.O_CLOEXEC)
         self.pid = linux.os.fork()
         if self.pid == 0:
             try:
                 self._prepare(watchdog, cgroup, proof_fd)
                 for fd in (self._token, self._result, proof_fd, channel_fd):
                     os.close(fd)
+                wake_fd = signal.set_wakeup_fd(-1)
                 if plan.isolated:
-                    become_command((reading, writing), plan.stop_grace_ns)
+                    become_command((reading, writing), partial(_announce_end, status_fd, wake_fd))
                 token = os.read(reading, 32).decode()
                 if not token:  # the watchdog is dead
                     os._exit(1)
-                signal.set_wakeup_fd(-1)
                 for number in restored:
                     signal.signal(number, signal.SIG_IGN if number in ignored else signal.SIG_DFL)
                 # Signals sent to the process group during the wait were not meant for this start.
@@ -67,8 +69,8 @@ class WaitingCommand:
                 os.write(writing, str(error.errno).encode())
             finally:
                 os._exit(1)
-        os.close(reading)
-        os.close(writing)
+        for fd in (reading, writing, status_fd):
+            os.close(fd)
 
     def start(self, token: int) -> int:
         """Returns 0, or the errno of a COMMAND that could not be executed."""
@@ -89,8 +91,16 @@ class WaitingCommand:
             is not None
         )
 
+    def isolated_status(self) -> int | None:
+        """Return the wait status of a COMMAND in a pid namespace, once, after it has ended."""
+        with suppress(BlockingIOError):
+            if text := os.read(self._status, 16):
+                return int(text)
+        return None
+
     def close(self) -> None:
         """End it if it still waits."""
+        os.close(self._status)
         if not self._started:
             os.kill(self.pid, signal.SIGKILL)
             os.waitpid(self.pid, 0)
@@ -99,7 +109,7 @@ class WaitingCommand:
 
     def _prepare(self, watchdog: int, cgroup: Cgroup | None, proof_fd: int) -> None:
         die_with_parent(0 if self._plan.isolated else watchdog)  # 0: the parent is outside the pid namespace
-        if cgroup is not None:
+        if cgroup is not None and self._plan.joins_cgroup:
             with suppress(OSError):  # then the subreaper alone proves the tree's death
                 cgroup.join()
                 say(proof_fd, TreeState.IN_CGROUP, self._plan.id)
@@ -123,3 +133,10 @@ class WaitingCommand:
             # A script whose first line names no interpreter: as C's execvp, and so every shell and wrapper, does it.
             script = shutil.which(command[0]) or command[0]
             os.execve("/bin/sh", ["sh", script, *command[1:]], environment)  # noqa: S606
+
+
+def _announce_end(status_fd: int, wake_fd: int, status: int) -> None:
+    """In a pid namespace, COMMAND isn't the watchdog's child, so no SIGCHLD wakes the watchdog."""
+    os.write(status_fd, str(status).encode())
+    with suppress(BlockingIOError):  # a full pipe wakes it too
+        os.write(wake_fd, b"\0")

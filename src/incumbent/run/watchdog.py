@@ -18,7 +18,17 @@ from typing import Final
 from incumbent.guardian.tree_proofs import TreeState, say
 from incumbent.run.isolation import isolate_children
 from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport, exit_code, receive
-from incumbent.run.tree import become_subreaper, children, descendants, has_children, send, terminate
+from incumbent.run.tree import (
+    become_subreaper,
+    children,
+    descendants,
+    has_children,
+    kill,
+    reap,
+    send,
+    signal_own_group,
+    terminate,
+)
 from incumbent.run.waiting_command import WaitingCommand
 from incumbent.system.cgroup import Cgroup
 from incumbent.system.clock import BoottimeClock
@@ -52,7 +62,7 @@ class TreeWatchdog:
         self._cgroup = _created(plan.cgroup)
         self._waiting: WaitingCommand
         self._command: int | None = None  # its pid, from its start until it is reaped
-        self._code = 0  # its exit code
+        self._status = 0  # its wait status
         self._declared = False  # whether the guardian was told that a tree may live
         self._lives = False  # whether a tree was started and is not proven dead
         self._orphaned = supervisor is None
@@ -60,6 +70,7 @@ class TreeWatchdog:
         self._until_ns = 0  # the time to live, from HOLD
         self._stop_ns: int | None = None  # when a requested stop becomes SIGKILL
         self._terminated = False
+        self._asked = set[int]()  # the processes that have had their SIGTERM
         self._killed_ns: int | None = None
         self._told_undead = False
 
@@ -113,15 +124,19 @@ class TreeWatchdog:
         has_ended = self._reap()
         if self._is_dead():
             self._lives = False
-            self._report(TreeReport.DEAD, self._code)  # first of all, because another host waits for it
+            self._report(TreeReport.DEAD, exit_code(self._status))  # first, because another host waits for it
             if not self._plan.repeated:
                 self._say_dead()
             self._terminated, self._killed_ns, self._stop_ns, self._told_undead = False, None, None, False
             if self._orphaned or not self._plan.repeated:
                 return True
+            self._asked.clear()
+            self._waiting.close()
             self._waiting = self._forked()
             return False
-        if has_ended:
+        if has_ended and self._may_linger():
+            self._report(TreeReport.LINGERS, 0)
+        elif has_ended:
             self._end_others()
         if (
             self._orphaned
@@ -165,6 +180,9 @@ class TreeWatchdog:
                     self._start(value)
                 case TreeOrder.SIGNAL if self._command is not None:
                     send(self._command, value)
+                case TreeOrder.SIGNAL_GROUP if self._command is not None:
+                    for pid in self._processes()[:1] if self._plan.isolated else [self._command]:
+                        signal_own_group(pid, value)
                 case TreeOrder.STOP if self._lives:
                     self._stop(value)
                 case TreeOrder.CLOSE:
@@ -220,40 +238,59 @@ class TreeWatchdog:
     # --- ending ---------------------------------------------------------------------------------------------------
 
     def _terminate(self) -> None:
-        """COMMAND itself is asked first: it may want to end its own children in order."""
-        self._terminated = True
-        if self._command is not None:
+        """Send SIGTERM. A service's main process gets it first and alone, so that it can stop its children in order."""
+        if self._command is None:
+            self._end_others()
+        elif self._plan.is_job:
+            self._ask_to_end(self._processes())
+        else:
             terminate(self._command)
+        self._terminated = True
+
+    def _ask_to_end(self, pids: list[int]) -> None:
+        """Each process gets SIGTERM only once, because many programs abort their shutdown at the second."""
+        for pid in pids:
+            if pid not in self._asked:
+                self._asked.add(pid)
+                terminate(pid)
+
+    def _processes(self) -> list[int]:
+        """COMMAND's processes, parents first. The first process of a pid namespace is ours, and is left out."""
+        return list(descendants(self._waiting.pid if self._plan.isolated else self._pid))
 
     def _kill(self, now_ns: int) -> None:
         if self._killed_ns is None:
             self._killed_ns = now_ns
-        if self._cgroup is not None:
-            self._cgroup.kill()
-        for pid in descendants(self._pid):
-            send(pid, signal.SIGKILL)
+        kill(descendants(self._pid), self._cgroup)
         if now_ns - self._killed_ns >= UNDEAD_NS and not self._told_undead:
             self._told_undead = True
             self._report(TreeReport.UNDEAD, next(iter(children(self._pid)), 0))
 
     def _reap(self) -> bool:
         """Returns whether COMMAND itself has ended since the last call."""
-        command = self._command
-        with suppress(ChildProcessError):
-            while (found := os.waitpid(-1, os.WNOHANG))[0]:
-                pid, status = found
-                if pid == self._command:
-                    self._command, self._code = None, exit_code(status)
-        return self._command is not command
+        statuses = reap()
+        if self._command is None:
+            return False
+        status = self._waiting.isolated_status()
+        if status is None:
+            status = statuses.get(self._command)
+        if status is None:
+            return False
+        self._command = None
+        self._status = status
+        return True
+
+    def _may_linger(self) -> bool:
+        """Whether the processes that COMMAND has left may finish their work, as the `xz` of ``tee >(xz)`` must."""
+        return self._plan.lingers and os.WIFEXITED(self._status) and not self._terminated
 
     def _end_others(self) -> None:
         """COMMAND has ended. What it left behind is asked to end, and killed after the grace of a stop."""
-        self._terminated = True
-        left = list(descendants(self._pid))
-        if left and self._stop_ns is None:
+        left = self._processes()
+        if left and not self._terminated:
             self._report(TreeReport.LEFT, left[0])
-        for pid in left:
-            terminate(pid)
+        self._terminated = True
+        self._ask_to_end(left)
         if self._stop_ns is None:
             self._stop_ns = _now_ns() + self._plan.stop_grace_ns
 

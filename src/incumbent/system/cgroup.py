@@ -5,9 +5,19 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 MOUNTS = Path("/proc/self/mountinfo")
 OWN = Path("/proc/self/cgroup")
+UNLIMITED: Final = {
+    "memory.max": "max",
+    "memory.high": "max",
+    "memory.swap.max": "max",
+    "cpu.max": "max",
+    "cpu.weight": "100",
+    "cpuset.cpus": "",
+}
+"""The files by which runtimes size their heaps and thread pools, each with its first word when nothing is set."""
 
 
 def own_cgroup() -> Path | None:
@@ -31,6 +41,15 @@ def can_use_cgroups() -> bool:
     return above is not None and all(os.access(path, os.W_OK) for path in (above, above / "cgroup.procs"))
 
 
+def has_limits(cgroup: Path) -> bool:
+    """Whether it limits memory or CPU. The limits apply to a cgroup below it too, but a program there can't read them."""
+    for name, unlimited in UNLIMITED.items():
+        with suppress(OSError):  # this controller is not enabled
+            if (cgroup / name).read_text().strip().partition(" ")[0] != unlimited:
+                return True
+    return False
+
+
 class Cgroup:
     """One cgroup. A process that joins it stays there with all its descendants, whatever session or parent they choose."""
 
@@ -46,9 +65,9 @@ class Cgroup:
             self.remove()
             raise FileNotFoundError("this kernel has no cgroup.kill, which needs Linux 5.14")
 
-    def join(self) -> None:
-        """Move the calling process into it. Raises OSError."""
-        (self.path / "cgroup.procs").write_text("0")
+    def join(self, pid: int = 0) -> None:
+        """Move a process into it, by default the calling one. It may belong to another user. Raises OSError."""
+        (self.path / "cgroup.procs").write_text(str(pid))
 
     def kill(self) -> None:
         """Kill every process in it, frozen ones too, and those of other users."""

@@ -11,6 +11,7 @@ SUPERVISOR: Final = "run/supervisor.py"
 OF_COMMAND: Final = "tests/run/test_command.py"
 OF_ENDINGS: Final = "tests/run/test_endings.py"
 OF_PROOF: Final = "tests/run/test_proof.py"
+OF_STOPS: Final = "tests/run/test_stops.py"
 
 PROGRAMS: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -42,6 +43,31 @@ PROGRAMS: Final[tuple[Mutant, ...]] = (
         "if self._living - self._in_cgroup:",
         "if False:",
         (suite(f"{OF_PROOF}::test_without_a_watchdog_only_a_cgroup_proves_the_end"),),
+        promises=("P72",),
+    ),
+    Mutant(
+        "the processes that a job has left outlive its lease",
+        WATCHDOG,
+        "        elif has_ended:\n",
+        "        elif self._command is None and self._may_linger() and not self._orphaned:\n"
+        "            return False\n"
+        "        elif has_ended:\n",
+        (suite(f"{OF_STOPS}::test_leftovers_do_not_outlive_the_lease_of_a_paused_supervisor"),),
+        promises=("P72",),
+    ),
+    Mutant(
+        "the processes that a job has left are stopped before they can finish",
+        "run/launcher.py",
+        "lingers=not options.restart,",
+        "lingers=False,",
+        (suite(f"{OF_STOPS}::test_leftovers_keep_the_lease_and_are_not_checked_for_health"),),
+    ),
+    Mutant(
+        "another user's process escapes below a cgroup with limits",
+        "run/tree.py",
+        "                cgroup.join(pid)\n",
+        "",
+        (suite("tests/run/test_limits.py"),),
         promises=("P72",),
     ),
     Mutant(

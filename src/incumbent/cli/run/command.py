@@ -69,7 +69,9 @@ def _run_one(arguments: argparse.Namespace) -> int:
     if arguments.health_start is not None and options.health is None:
         logger.warning("--health-start has no effect without --health")
     with closing(TokenFile(options.token_file)) as token_file:
-        return asyncio.run(_supervise(options, source, token_file, inherited))
+        code = asyncio.run(_supervise(options, source, token_file, inherited))
+    signals.die_of_ctrl_c(code)
+    return code
 
 
 def _run_all(arguments: argparse.Namespace) -> int:
