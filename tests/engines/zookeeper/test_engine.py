@@ -523,7 +523,8 @@ async def test_the_doctor_does_without_four_letter_words(
             codes = {finding.code for finding in found.findings}
             assert found.ttl_max_s == 4.0
             assert codes == {
-                "usual-ttl-refused", "server-unreachable", "no-quorum", "standalone", "open-to-all"
+                "usual-ttl-refused", "server-unreachable", "no-quorum", "standalone", "open-to-all",
+                "not-compared",
             }  # fmt: skip
             with pytest.raises(EngineUnavailable, match="no quorum"):
                 await registry.examine(f"zookeeper://{host}:{port}/x")
