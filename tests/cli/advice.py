@@ -11,6 +11,8 @@ ADVICE = "cli/test_advice.py::test_"
 RECOVERY = "engines/cluster/test_recovery.py::test_"
 FOLLOWED = {
     "cli/check/command.py: engine bump": [f"{ADVICE}bump_makes_tokens_rise"],
+    "cli/cluster/command.py: cluster remove": ["cli/test_cluster_verbs.py::test_replace_reports"],
+    "cli/cluster/command.py: cluster status": ["cli/test_cluster_verbs.py::test_init_reports"],
     "cli/cluster/command.py: engine bump": [f"{RECOVERY}tokens_rise_after_a_second_restore"],
     "cli/elections/command.py: why": [f"{ADVICE}why_names_the_leader"],
     "cli/elections/command.py: resign": [f"{ADVICE}resign_stops"],
