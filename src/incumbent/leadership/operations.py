@@ -28,6 +28,7 @@ from incumbent.leadership.reports.leader import (
     ElectionStatus,
     candidates_of,
     find_leader,
+    has_begun,
     leader_of,
 )
 from incumbent.leadership.reports.scheduled import RUN_CELLS, ScheduledJob
@@ -195,16 +196,18 @@ class Operations:
     # --- actions --------------------------------------------------------------------------------------------------
 
     async def anoint(self, candidate: str) -> Outcome:
-        """Make `candidate` the leader now, and wait until it is first in the queue.
+        """Make `candidate` the leader now, and wait until its term has begun.
 
         The leader steps down, and candidates in front of this one yield. Unlike `Election.handover`, there is
-        no warm-up. If the candidate leaves first, nothing changes.
+        no warm-up, so the leader is interrupted even if the candidate has just died. The result is then
+        `ResultCode.GONE`, or `ResultCode.NOT_YET` if that isn't certain.
         """
         state = await self._look(history=True)
         chosen = next((q for q in state.queue if q.candidate == candidate), None)
         if chosen is None:
             return Outcome(code=ResultCode.NO_CANDIDATE, candidate=candidate)
-        if _same(_leader(state), chosen):
+        is_first = _same(_leader(state), chosen)
+        if is_first and has_begun(chosen, state.roster.token, state.records):
             return Outcome(code=ResultCode.ALREADY, candidate=candidate)
         if chosen.info is None or any(q.info is None for q in state.queue if q.order < chosen.order):
             return Outcome(code=ResultCode.FOREIGN, candidate=candidate)
@@ -214,13 +217,15 @@ class Operations:
         await self._say(lambda c: replace(c, successor=successor))
         if state.control.paused is not None:
             return Outcome(code=ResultCode.PAUSED, candidate=candidate)
+        token = state.roster.token or max((record.token for record in state.records), default=0)
+        token_min = token if is_first else token + 1
 
         def became(now: ElectionState) -> ResultCode | None:
-            if _same(_leader(now), chosen):
-                return ResultCode.DONE
+            if any(record.token >= token_min and record.candidate == candidate for record in now.records):
+                return ResultCode.ALREADY if is_first else ResultCode.DONE
             return None if now.has(chosen) else ResultCode.GONE
 
-        return Outcome(code=await self._until(became, OBEY_S), candidate=candidate)
+        return Outcome(code=await self._until_begun(became), candidate=candidate)
 
     async def evict(
         self, candidate: str, *, force: bool = False, reason: Reason | str = Reason.EVICTED
@@ -286,7 +291,11 @@ class Operations:
         return await self._ask_leader(leader, "resign")
 
     async def handover(self, *, to: str | None = None, warm_s: float, drain_s: float) -> Outcome:
-        """Ask the leader to perform `Election.handover` with these arguments, and wait for the result."""
+        """Ask the leader to perform `Election.handover` with these arguments, and wait for the successor's term.
+
+        The result is `ResultCode.NOT_YET` if that term wasn't seen to begin, for example because the former
+        leader's work doesn't stop.
+        """
         before = await self._look(history=True)
         leader = _leader(before)
         if leader is None:
@@ -313,11 +322,53 @@ class Operations:
         code = await self._until(answered, warm_s + drain_s + OBEY_S)
         if code is ResultCode.TERM_OVER:
             code = await wait_until(self._context, self.election, ended, self._context.outage_s) or code
+        if code is ResultCode.DONE:
+            return await self._until_taken_over(leader, before.roster.token or 0, ask)
         follows = _leader(await self._look(history=True))
         leads_now = "" if follows is None else follows.candidate
-        return Outcome(code=code, candidate=leads_now if code is ResultCode.DONE else to or leads_now)
+        return Outcome(code=code, candidate=to or leads_now)
 
     # --- helpers --------------------------------------------------------------------------------------------------
+
+    async def _until_taken_over(self, former: QueueEntry, former_token: int, ask: LeaderRequest) -> Outcome:
+        """Wait for the successor. The leader's reply only means that its own term is over."""
+        successor = ask.to
+
+        def taken_over(state: ElectionState) -> ResultCode | None:
+            nonlocal successor
+            later = [record.candidate for record in state.records if record.token > former_token]
+            # A successor removes its name from the control cell once it leads.
+            successor = successor or _chosen_for(ask, state.control) or next(iter(later), "")
+            if successor in later:
+                return ResultCode.DONE
+            if state.has(former) or not successor:
+                return None
+            if not state.queue or state.queue[0].candidate != successor:
+                return ResultCode.GONE
+            is_foreign = state.queue[0].info is None  # it writes no history, and leads as soon as it is first
+            return ResultCode.DONE if is_foreign else None
+
+        code = await self._until_begun(taken_over)
+        return Outcome(code=code, candidate=successor)
+
+    async def _until_begun(self, result: Callable[[ElectionState], ResultCode | None]) -> ResultCode:
+        """Like `_until`, for a `result` that is GONE if a candidate has left and the history lacks its term.
+
+        Locks, and the elections of early releases, write that record after the term has begun.
+        """
+
+        def recorded(state: ElectionState) -> ResultCode | None:
+            code = result(state)
+            return None if code is ResultCode.GONE else code
+
+        code = await self._until(result, OBEY_S)
+        if code is not ResultCode.GONE:
+            return code
+        # A busy lock's history soon drops a record, and on some engines a short hold leaves none.
+        without_record = ResultCode.NOT_YET if may_be_quiet(self.election) else ResultCode.GONE
+        return (
+            await wait_until(self._context, self.election, recorded, self._context.outage_s) or without_record
+        )
 
     async def _look(self, *, history: bool = False) -> ElectionState:
         self._context.check_open()
@@ -369,6 +420,13 @@ def _would_notice(first: QueueEntry, state: ElectionState) -> bool | None:
 def _same(one: QueueEntry | None, other: QueueEntry) -> bool:
     """Return whether both are the same member, whatever it says of itself by now."""
     return one is not None and (one.id, one.order) == (other.id, other.order)
+
+
+def _chosen_for(ask: LeaderRequest, control: Control) -> str:
+    """Return the successor that the leader chose for this request, or "" if the control cell doesn't show it."""
+    if control.answer is not None and control.answer.request == ask.request:
+        return control.answer.candidate
+    return "" if control.successor is None else control.successor.candidate
 
 
 def _answered(control: Control, request: str) -> bool:

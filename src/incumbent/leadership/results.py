@@ -17,7 +17,7 @@ class ResultCode(StrEnum):
     FOREIGN = "foreign"  #: Another library's candidate is in front, and can't be asked to yield.
     PAUSED = "paused"  #: The election is paused. An `anoint` takes effect when it is resumed.
     NOT_READY = "not_ready"  #: The successor didn't warm up in time, or other candidates didn't yield.
-    GONE = "gone"  #: The successor left the queue.
+    GONE = "gone"  #: The successor left the queue, and wasn't seen to lead.
     BUSY = "busy"  #: Another handover is in progress.
     TERM_OVER = "term_over"  #: The leader's term ended before it could be handed over.
     NOT_YET = "not_yet"  #: The change was not confirmed in time, but may still happen.
@@ -29,7 +29,7 @@ class Outcome:
 
     code: ResultCode
     candidate: str = ""
-    """The candidate concerned. After a handover, this is the new leader."""
+    """The candidate concerned. After a successful handover, this is the new leader."""
 
     @property
     def ok(self) -> bool:
@@ -52,5 +52,5 @@ class Handover:
 
     @property
     def ok(self) -> bool:
-        """Whether leadership was transferred."""
+        """Whether this term has ended in favour of a ready successor. `leaderless_s` shows whether that one began."""
         return self.code is ResultCode.DONE

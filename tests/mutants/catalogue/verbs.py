@@ -14,9 +14,31 @@ ROLL: Final = "leadership/reports/leader.py"
 OF_PREFERENCE: Final = "tests/leadership/campaign/test_preference.py"
 OF_HANDOVER: Final = "tests/leadership/campaign/test_handover.py"
 OF_OPERATIONS: Final = "tests/leadership/test_operations.py"
+OF_SUCCESSOR: Final = "tests/leadership/test_confirmed_successor.py"
 OF_REPORTING: Final = "tests/leadership/reports/test_reporting.py"
 
 VERBS: Final[tuple[Mutant, ...]] = (
+    Mutant(
+        "a handover succeeds on the leader's reply alone",
+        OPERATE,
+        "            return await self._until_taken_over(leader, before.roster.token or 0, ask)",
+        "            return Outcome(code=code, candidate=ask.to)",
+        (suite(f"{OF_SUCCESSOR}::test_a_move_is_unconfirmed_while_the_former_work_hangs"),),
+    ),
+    Mutant(
+        "a dead candidate that is first counts as already anointed",
+        OPERATE,
+        "if is_first and has_begun(chosen, state.roster.token, state.records):",
+        "if is_first:",
+        (suite(f"{OF_SUCCESSOR}::test_anointing_a_dead_candidate_fails_also_when_repeated"),),
+    ),
+    Mutant(
+        "an anointment fails if its record is late",
+        OPERATE,
+        "        if code is not ResultCode.GONE:\n",
+        "        if True:\n",
+        (suite(f"{OF_SUCCESSOR}::test_a_term_that_is_recorded_after_its_end_confirms_an_anointment"),),
+    ),
     Mutant(
         "evict removes a member whose work outlasts its term",
         "leadership/core/eviction.py",

@@ -94,6 +94,16 @@ def find_leader(
     return first
 
 
+def has_begun(first: QueueEntry, token: int | None, records: tuple[Record, ...]) -> bool:
+    """Return whether the first member has shown that it leads. A dead candidate can become first too.
+
+    Another library's candidate has no way to show it.
+    """
+    if first.info is None or first.info.since_ms is not None:
+        return True
+    return token is not None and is_open(records, token)
+
+
 def needs_history(queue: Sequence[QueueEntry], control: Control) -> bool:
     """Return whether the first member may be one that does not begin. Then only the history shows whether it leads."""
     if not queue or queue[0].info is None:
