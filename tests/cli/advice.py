@@ -15,8 +15,8 @@ FOLLOWED = {
     "cli/cluster/command.py: cluster status": ["cli/test_cluster_verbs.py::test_init_reports"],
     "cli/cluster/command.py: engine bump": [f"{RECOVERY}tokens_rise_after_a_second_restore"],
     "cli/elections/command.py: why": [f"{ADVICE}why_names_the_leader"],
-    "cli/elections/command.py: resign": [f"{ADVICE}resign_stops"],
-    "cli/elections/command.py: resume": [f"{ADVICE}resume_ends"],
+    "cli/elections/caveats.py: resign": [f"{ADVICE}resign_stops"],
+    "cli/elections/caveats.py: resume": [f"{ADVICE}resume_ends"],
     "engines/cluster/backup.py: cluster snapshot": [f"{ADVICE}snapshot_creates"],
     "engines/etcd/history.py: engine bump": ["engines/etcd/test_restored.py::test_who_was_connected_sees"],
     "engines/kubernetes/claims.py: engine bump": [

@@ -61,7 +61,7 @@ async def test_the_pause_of_an_empty_election_is_not_overlooked(cluster, run, tm
             words = ["pause", f"local://{tmp_path}", name, "--timeout", "45"]
             assert await asyncio.to_thread(main, words) == 0
             output = capsys.readouterr()
-            assert output.out == "done\n"
+            assert output.out == ("paused\n" if is_empty else "done\n")
             assert (f"{name} has no candidates" in output.err) is is_empty
         assert "paused; There is no leader" in await run("list", "--prefix", "gone")
 

@@ -10,6 +10,7 @@ from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
+from incumbent.cli.elections import caveats
 from incumbent.cli.elections.command import VERBS, WORDS, engine_faults, open_engine
 from incumbent.cli.options import find_url, parse_address
 from incumbent.dashboard.feed import DemoControls, FeedSources
@@ -20,6 +21,7 @@ from incumbent.engines.cluster.doctor import findings
 from incumbent.engines.examination import Severity
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
 from incumbent.leadership.election import Election
+from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.net.address import Address, show_address
 from incumbent.net.tls import Tls
@@ -107,29 +109,33 @@ async def serve_dashboard(
 
 
 async def _operate(election: Election, asked: OperationRequest, user: str) -> tuple[bool, str]:
-    operations, candidate = election.operations, asked.candidate or ""
-    match asked.verb:
-        case "pause":
-            outcome = await operations.pause(by=user, reason=asked.reason)
-        case "resume":
-            outcome = await operations.resume()
-        case "drain":
-            output = await VERBS["drain"](
-                election, argparse.Namespace(candidate=candidate, timeout=DRAIN_S, wait=None)
-            )
-            if output.code == 0 and not output.data["stopped"]:
-                return True, f"the drain is stored, but {candidate} may still be leading or stopping"
-            return output.code == 0, WORDS.get(output.data["code"], "done")
-        case "evict":
-            # The dialog may have been open for a while, and a leader that works must not be forced out.
-            if not any(one.candidate == candidate and one.ended for one in await election.candidates()):
-                return False, "this candidate is not stuck, so it was not removed"
-            outcome = await operations.evict(candidate, force=True)
-        case "undrain":
-            outcome = await operations.undrain(candidate)
-        case _:
-            outcome = await operations.handover(to=asked.candidate, warm_s=WARM_S, drain_s=DRAIN_S)
-    return outcome.ok, WORDS.get(outcome.code, "done")
+    """Run the command behind a button, and return whether it succeeded and what it reports."""
+    if asked.verb == "pause":  # the command would record the user of this process
+        outcome = await election.operations.pause(by=user, reason=asked.reason)
+        warning = await caveats.after_pause(election)
+        return outcome.ok, f"paused, but {warning}" if warning else WORDS.get(outcome.code, "done")
+    # The dialog may have been open for a while, and a leader that works must not be forced out.
+    if asked.verb == "evict" and not await _is_stuck(election, asked.candidate):
+        return False, "this candidate is not stuck, so it was not removed"
+    arguments = argparse.Namespace(
+        candidate=asked.candidate,
+        to=asked.candidate,
+        warm=WARM_S,
+        drain=DRAIN_S,
+        timeout=DRAIN_S,
+        wait=None,
+        force=True,
+        reason=Reason.EVICTED,
+    )
+    result = (await VERBS[asked.verb](election, arguments)).data
+    text = WORDS.get(result["code"], "done")
+    if asked.verb == "drain" and result["ok"] and not result["stopped"]:
+        text = "stored"
+    return result["ok"], f"{text}. {result['warning']}" if "warning" in result else text
+
+
+async def _is_stuck(election: Election, candidate: str | None) -> bool:
+    return any(one.candidate == candidate and one.ended for one in await election.candidates())
 
 
 async def _read_voters(remote: RemoteSettings) -> dict[str, Any]:

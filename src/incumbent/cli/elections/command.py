@@ -6,7 +6,6 @@ import argparse
 import asyncio
 import getpass
 import json
-import shlex
 import socket
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -17,7 +16,10 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from incumbent.cli.elections import caveats
+from incumbent.cli.elections.names import full_names, semaphore_parts
 from incumbent.cli.elections.recipes import RecipeStatus, read_queue, recipe_status, remove, until_drained
+from incumbent.cli.elections.semaphores import read_semaphore, read_size
 from incumbent.cli.options import find_url
 from incumbent.durations import seconds
 from incumbent.engines import registry
@@ -41,8 +43,9 @@ from incumbent.leadership.reports.explanation import (
     describe_run,
 )
 from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Leader, Sighting
+from incumbent.leadership.reports.listing import answered
 from incumbent.leadership.reports.scheduled import MISSED, RunOutcome, ScheduledJob
-from incumbent.leadership.reports.summary import FAILURES
+from incumbent.leadership.reports.summary import FAILURES, is_semaphore_queue
 from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.leadership.state.control import Control, drained_names
 from incumbent.leadership.state.history import Record
@@ -71,7 +74,7 @@ WORDS: Final[Mapping[ResultCode, str]] = {
     ResultCode.FOREIGN: "another library's candidate is involved, and it ignores commands",
     ResultCode.PAUSED: "the election is paused, so no successor could begin",
     ResultCode.NOT_READY: "the successor's warm-up failed or took too long, or other candidates did not yield",
-    ResultCode.GONE: "the candidate left meanwhile",
+    ResultCode.GONE: "the candidate has left, and was not seen to lead",
     ResultCode.BUSY: "another handover is in progress",
     ResultCode.TERM_OVER: "the leader's term ended before the handover",
     ResultCode.NOT_YET: "requested, but not confirmed in time; it may still happen. `incumbent why` shows the state",
@@ -81,6 +84,8 @@ WORDS: Final[Mapping[ResultCode, str]] = {
 
 PROBLEMS: Final = (StatementCode.STOPPING, StatementCode.STUCK, *FAILURES)
 """What `status` adds to its list of candidates."""
+DETAILS: Final = (StatementCode.STARTING, StatementCode.HELD)
+"""What it adds about the leader."""
 
 
 class CommandOutput(NamedTuple):
@@ -105,12 +110,15 @@ async def _status(election: Election, said: argparse.Namespace) -> CommandOutput
         "control": _control(present.control),
     }
     who = list(map(_line, present.candidates)) or ["There are no candidates."]
-    problems = [one for one in await election.operations.why() if one.code in PROBLEMS]
+    why = await election.operations.why()
+    problems = [one for one in why if one.code in PROBLEMS]
+    details = [one for one in why if one.code in DETAILS]
+    data["details"] = [one._asdict() for one in details]
     data["problems"] = [one._asdict() for one in problems]
     jobs = await election.operations.jobs()
     data["jobs"] = list(map(asdict, jobs))
     recipe = await recipe_status(election)
-    lines = [*leader.lines, *(one.text for one in problems), *_said(present.control), *who]
+    lines = [*leader.lines, *(one.text for one in (*problems, *details)), *_said(present.control), *who]
     lines += [*map(job_line, jobs), *recipe.lines]
     if said.values:
         values = await read_values(election._context, election.name)  # noqa: SLF001
@@ -120,7 +128,12 @@ async def _status(election: Election, said: argparse.Namespace) -> CommandOutput
 
 
 async def _who_leads(election: Election, _: argparse.Namespace) -> CommandOutput:
-    return _leader(await _sighting(election))
+    sighting = await _sighting(election)
+    output = _leader(sighting)
+    if sighting and (warning := await caveats.unless_begun(election)):
+        _warn(warning)
+        output.data["warning"] = warning
+    return output
 
 
 async def _sighting(election: Election) -> Sighting:
@@ -203,37 +216,36 @@ async def engine_faults(url: str) -> list[Statement]:
 
 
 async def _pause(election: Election, said: argparse.Namespace) -> CommandOutput:
-    outcome = await election.operations.pause(by=_user(), reason=said.reason)
-    with suppress(IncumbentError, TimeoutError):  # the pause is in effect even if this read fails
-        if outcome.ok and not await election.candidates():  # valid before a deployment, but may be a typo
-            advice = "if the name is wrong, run `incumbent resume` for it"
-            print(one_line(f"incumbent: {said.election} has no candidates; {advice}"), file=sys.stderr)
-        elif outcome.ok and await election.leader() and await election.operations.jobs():
-            advice = f"to stop them, run `incumbent resign URL {shlex.quote(said.election)}`"
-            print(
-                one_line(f"incumbent: the current leader keeps running its jobs; {advice}"), file=sys.stderr
-            )
-    return _outcome(outcome)
+    output = _outcome(await election.operations.pause(by=_user(), reason=said.reason))
+    if warning := await caveats.after_pause(election):
+        _warn(warning)
+        output.data["warning"] = warning
+        output.lines[0] = "paused"  # "done" would suggest that some work has stopped
+    return output
 
 
 async def _resume(election: Election, _: argparse.Namespace) -> CommandOutput:
-    return _outcome(await election.operations.resume())
+    outcome = await election.operations.resume()
+    return _outcome(outcome, await caveats.after_resume(election, outcome))
 
 
 async def _drain(election: Election, said: argparse.Namespace) -> CommandOutput:
     timeout_s = said.timeout if said.wait is None else seconds("--wait", said.wait)
+    caveat = await caveats.before_drain(election, said.candidate)
     outcome = await election.operations.drain(said.candidate)
     outcome = await until_drained(election, outcome, said.candidate, timeout_s)
     stop = await _until_stepped_down(election, outcome, timeout_s) if outcome.ok else outcome
-    output = _outcome(outcome if said.wait is None else stop)
-    output.data["stopped"] = stop.ok
     if stop.code is ResultCode.FOREIGN and said.wait is None:
-        output.lines.append(f"The drain is stored, but {WORDS[stop.code]}.")
+        caveat = f"The drain has no effect: {WORDS[stop.code]}."
     elif stop.code is ResultCode.NOT_YET and outcome.ok:
-        output.lines.append(
-            f"The drain is stored, but {said.candidate} may still be leading or stopping after {timeout_s:g} s. "
-            "To wait longer, repeat this command with --wait SECONDS."
+        caveat = (
+            f"{said.candidate} stays drained, but may still be leading or stopping after {timeout_s:g} s. "
+            "To wait longer, repeat the drain command with --wait SECONDS."
         )
+    output = _outcome(outcome if said.wait is None else stop, caveat)
+    output.data["stopped"] = stop.ok and not caveat
+    if caveat and output.code == 0:
+        output.lines[0] = f"stored {said.candidate}"
     return output
 
 
@@ -257,23 +269,30 @@ async def _remove(election: Election, said: argparse.Namespace) -> CommandOutput
 
 
 async def _undrain(election: Election, said: argparse.Namespace) -> CommandOutput:
-    return _outcome(await election.operations.undrain(said.candidate))
+    outcome = await election.operations.undrain(said.candidate)
+    return _outcome(outcome, await caveats.after_undrain(election, outcome))
 
 
 async def _anoint(election: Election, said: argparse.Namespace) -> CommandOutput:
-    return _outcome(await election.operations.anoint(said.candidate))
+    return await _action(election, await election.operations.anoint(said.candidate))
 
 
 async def _evict(election: Election, said: argparse.Namespace) -> CommandOutput:
-    return _outcome(await election.operations.evict(said.candidate, force=said.force, reason=said.reason))
+    outcome = await election.operations.evict(said.candidate, force=said.force, reason=said.reason)
+    return await _action(election, outcome)
 
 
 async def _resign(election: Election, _: argparse.Namespace) -> CommandOutput:
-    return _outcome(await election.operations.resign())
+    return await _action(election, await election.operations.resign())
 
 
 async def _handover(election: Election, said: argparse.Namespace) -> CommandOutput:
-    return _outcome(await election.operations.handover(to=said.to, warm_s=said.warm, drain_s=said.drain))
+    outcome = await election.operations.handover(to=said.to, warm_s=said.warm, drain_s=said.drain)
+    return await _action(election, outcome)
+
+
+async def _action(election: Election, outcome: Outcome) -> CommandOutput:
+    return _outcome(outcome, await caveats.after_action(election, outcome))
 
 
 Verb: TypeAlias = Callable[[Election, argparse.Namespace], Awaitable[CommandOutput]]
@@ -297,6 +316,7 @@ VERBS: Final[Mapping[str, Verb]] = {
 
 LOOKS: Final = frozenset({"status", "leader", "candidates", "history", "why"})
 """These verbs only read. They open the engine by `registry.look`, which never creates a directory."""
+EXPLAINS: Final = frozenset({"status", "why"})
 
 
 def operate(said: argparse.Namespace) -> int:
@@ -330,11 +350,11 @@ async def _ask(url: str, said: argparse.Namespace) -> CommandOutput:
     except (EngineError, OutcomeUnknown) as error:
         if said.verb != "why":
             raise
-        answered = Statement(
+        failed = Statement(
             StatementCode.ENGINE, f"The leader is unknown, because the engine failed: {in_words(error)}"
         )
         more = [one for one in await engine_faults(url) if str(error) not in one.text]
-        return _statements([answered, *more], EXIT_UNKNOWN)
+        return _statements([failed, *more], EXIT_UNKNOWN)
 
 
 async def _run_verb(cluster: Cluster, said: argparse.Namespace) -> CommandOutput:
@@ -351,13 +371,52 @@ async def _run_verb(cluster: Cluster, said: argparse.Namespace) -> CommandOutput
                 return _leader(UNKNOWN)
             raise EngineUnavailable(f"the engine did not respond within {said.timeout:g} s") from None
     if not shards:
-        return await VERBS[said.verb](cluster.election(said.election), said)
+        return await _run_on_name(cluster, said)
     each = {name: await VERBS[said.verb](cluster.election(name), said) for name in shards}
     return CommandOutput(
         {"shards": [{"election": name} | one.data for name, one in each.items()]},
         [line for name, one in each.items() for line in (name, *(f"  {line}" for line in one.lines))],
         max(one.code for one in each.values()),
     )
+
+
+async def _run_on_name(cluster: Cluster, said: argparse.Namespace) -> CommandOutput:
+    """Run the verb on exactly this name, after a hint if the operator probably means another."""
+    election = cluster.election(said.election)
+    meant = await full_names(cluster.engine, election.name, said.timeout)
+    if meant:
+        _warn(f"no election is called {election.name}; did you mean {' or '.join(meant)}?")
+    elif said.verb not in EXPLAINS and (
+        meant := await semaphore_parts(cluster.engine, election.name, said.timeout)
+    ):
+        _warn(f"this command needs a part of {election.name}; did you mean {' or '.join(meant)}?")
+    output = await VERBS[said.verb](election, said)
+    if output.code == EXIT_UNKNOWN:
+        return output
+    if not meant:
+        return await _as_semaphore(cluster, election.name, output) if said.verb in EXPLAINS else output
+    output.data["did_you_mean"] = meant
+    if said.verb in EXPLAINS:
+        return output._replace(lines=[f"no election is called {election.name}"])
+    if output.data.get("code") is ResultCode.DONE:
+        output.lines[0] = f"changed only {election.name}, which has no candidates"
+    return output
+
+
+async def _as_semaphore(cluster: Cluster, name: str, output: CommandOutput) -> CommandOutput:
+    """If `name` is a semaphore or its queue, replace the explanation of that one election."""
+    whole = name.removesuffix("/queue") if is_semaphore_queue(name) else name
+    size = await answered(read_size(cluster.engine, whole))
+    if size is None:
+        return output
+    semaphore = await read_semaphore(cluster.engine, whole, size, context_of(cluster).environment.wall_ms())
+    explained = _statements(semaphore.statements())
+    data = output.data | explained.data | {"semaphore": semaphore.as_data()}
+    return CommandOutput(data, explained.lines, output.code)
+
+
+def _warn(text: str) -> None:
+    print(one_line(f"incumbent: {text}"), file=sys.stderr, flush=True)
 
 
 async def open_engine(url: str, timeout_s: float, *, read_only: bool) -> Engine:
@@ -464,9 +523,13 @@ def format_time(at_ms: int) -> str:
     return datetime.fromtimestamp(at_ms / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def _outcome(outcome: Outcome) -> CommandOutput:
+def _outcome(outcome: Outcome, caveat: str = "") -> CommandOutput:
     unknown = outcome.code is ResultCode.NOT_YET
     code = 0 if outcome.ok else EXIT_UNKNOWN if unknown else EXIT_NOT_SO
     about = f" {outcome.candidate}" if outcome.candidate else ""
     words = "" if outcome.code is ResultCode.DONE else f": {WORDS[outcome.code]}"
-    return CommandOutput(asdict(outcome) | {"ok": outcome.ok}, [f"{outcome.code}{about}{words}"], code)
+    output = CommandOutput(asdict(outcome) | {"ok": outcome.ok}, [f"{outcome.code}{about}{words}"], code)
+    if caveat:
+        output.data["warning"] = caveat
+        output.lines.append(caveat)
+    return output

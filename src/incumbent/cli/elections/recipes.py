@@ -17,6 +17,7 @@ from incumbent.leadership.state.queue import QueueEntry
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
 from incumbent.recipes.cache_ring.slots import decode_slots
 from incumbent.recipes.partitions.admin import read_overview, remove_node
+from incumbent.recipes.ring import CELL as RING_CELL
 from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
@@ -139,6 +140,29 @@ async def _slots(election: Election) -> RecipeStatus | None:
     lines = [f"{len(view.owners)} slots, {moving} moving"]
     lines += [f"{count:7}  {name}" for name, count in sorted(owned.items())]
     return RecipeStatus({"slots": {"owned": dict(owned), "moving": moving}}, lines)
+
+
+async def node_names(election: Election) -> list[str]:
+    """The nodes of partitions or the replicas of a standby, including those that are down."""
+    from incumbent.recipes.standby.known_replicas import read_replicas  # see `_standby`
+
+    if election.name.startswith("standby/"):
+        return await read_replicas(_context(election).engine, election.name)
+    overview = await read_overview(_context(election), election.name)
+    return list(overview.nodes) if overview else []
+
+
+async def kept_after_drain(election: Election, node: str) -> str:
+    """What a running node keeps although it is drained, as a sentence. Only its coordinator obeys a drain."""
+    if not any(is_called(one.candidate, node) for one in await read_queue(election)):
+        return ""
+    if election.name.startswith("membership/"):
+        return f"A drain doesn't affect a membership, so {node} remains a member. Stop its process instead."
+    if await _slots(election):
+        return f"{node} keeps its slots, and only stops coordinating. Stop its process to move them."
+    if (await _context(election).engine.read_cell(election.name, RING_CELL)).value is not None:
+        return f"{node} keeps its keys, and only stops coordinating. Stop its process to move them."
+    return ""
 
 
 async def read_queue(election: Election) -> tuple[QueueEntry, ...]:

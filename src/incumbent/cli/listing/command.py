@@ -24,7 +24,7 @@ from incumbent.leadership.pruning import KeptFor, PruneOptions, prune
 from incumbent.leadership.reports.explanation import StatementCode
 from incumbent.leadership.reports.listing import answered
 from incumbent.leadership.reports.scheduled import RunOutcome
-from incumbent.leadership.reports.summary import ElectionKind, ElectionSummary
+from incumbent.leadership.reports.summary import ElectionKind, ElectionSummary, is_semaphore_queue
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system.clock import wall_ms
@@ -119,6 +119,8 @@ def _table(summaries: Sequence[ElectionSummary]) -> Iterator[str]:
 
 
 def _row(one: ElectionSummary) -> tuple[str, ...]:
+    if is_semaphore_queue(one.name):
+        one = replace(one, leader=None, token=None, since_ms=None)
     return (
         one.name,
         one.kind,
@@ -132,8 +134,9 @@ def _row(one: ElectionSummary) -> tuple[str, ...]:
 
 def _state(one: ElectionSummary) -> str:
     paused = "paused, but the leader still runs jobs" if one.leader and one.jobs else "paused"
+    in_use = "waiting for a slot" if is_semaphore_queue(one.name) else "ok"
     if one.problem is None:
-        return paused if one.paused else "ok" if one.candidates else "idle"
+        return paused if one.paused else in_use if one.candidates else "idle"
     is_also_paused = one.paused and one.problem.code is not StatementCode.PAUSED
     return f"{paused}; {one.problem.text}" if is_also_paused else one.problem.text
 

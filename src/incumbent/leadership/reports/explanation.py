@@ -73,6 +73,7 @@ class StatementCode(StrEnum):
 
     LEADS = "leads"  #: There is a leader.
     STARTING = "starting"  #: A candidate is first, but has not yet recorded that it leads.
+    HELD = "held"  #: How long a lock, or a slot of a semaphore, has been held.
     NO_CANDIDATES = "no_candidates"  #: The queue is empty.
     NOBODY_MAY = "nobody_may"  #: All candidates are drained or not eligible.
     PAUSED = "paused"  #: The election is paused.
@@ -116,6 +117,7 @@ def explain(
     jobs: Sequence[ScheduledJob] = (),
     may_idle: bool = False,
     is_lock: bool = False,
+    held_since_ms: int | None = None,
 ) -> tuple[Statement, ...]:
     """Return the statements, the most important first. `summary.explain_election` works out the keyword arguments.
 
@@ -127,9 +129,15 @@ def explain(
     if leader is not None:
         state = [*failures, *_overdue(jobs), *_why_this_one(leader, token or 0, records)]
     elif not queue:
-        state = [*failures, *_no_candidates(jobs, is_idle=may_idle, has_failed=bool(failures))]
+        state = [
+            *failures,
+            *_no_candidates(jobs, is_idle=may_idle, has_failed=bool(failures), is_lock=is_lock),
+        ]
     else:
         state = [*_why_nobody(queue[0], token, control, election, now_ms), *_paused(control), *failures]
+    if held_since_ms is not None:
+        held = describe_duration(max(0, now_ms - held_since_ms))
+        state.insert(1, Statement(StatementCode.HELD, f"{queue[0].candidate} has held it for {held}."))
     if leader is not None or not queue:
         state += _paused(control, has_leader=leader is not None, has_jobs=bool(jobs))
     state += _last_runs(jobs)
@@ -228,12 +236,16 @@ def _why_this_one(leader: QueueEntry, token: int, records: tuple[Record, ...]) -
         yield Statement(StatementCode.LAST, f"The previous leader was {_ended(before)}.")
 
 
-def _no_candidates(jobs: Sequence[ScheduledJob], *, is_idle: bool, has_failed: bool) -> Iterator[Statement]:
+def _no_candidates(
+    jobs: Sequence[ScheduledJob], *, is_idle: bool, has_failed: bool, is_lock: bool
+) -> Iterator[Statement]:
     overdue = list(_overdue(jobs))
     if is_idle:
         yield from overdue
         yield Statement(StatementCode.NO_CANDIDATES, "There are no candidates.")
-        if not overdue and not has_failed:
+        if is_lock:
+            yield Statement(StatementCode.IDLE, "Nobody uses it now, or its name is misspelled.")
+        elif not overdue and not has_failed:
             yield Statement(StatementCode.IDLE, "That is normal: no work is due now.")
     else:
         yield Statement(

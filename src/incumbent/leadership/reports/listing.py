@@ -71,9 +71,12 @@ async def summary_pages(
     """Yield the summaries of all elections whose names start with `prefix`, in pages and in no order."""
     async with stored_groups(engine, prefix) as pages:
         async for page in pages:
-            yield await for_each_group(
+            summaries = await for_each_group(
                 page, lambda one: answered(read_summary(engine, one.name, wall_ms(), one.cells))
             )
+            # Some engines keep the group of a released lock for a while.
+            with_cells = {one.name for one in page if one.cells}
+            yield [one for one in summaries if one.candidates or one.name in with_cells]
 
 
 async def list_elections(

@@ -54,7 +54,8 @@ KIND_BY_CELL: Final[Mapping[str, ElectionKind]] = {
 }
 SUMMARY_CELLS: Final = (CONTROL_CELL, HISTORY_CELL, *RUN_CELLS)
 """The cells whose values a summary needs. Of the others it only needs the names."""
-_OFTEN_EMPTY: Final = (ElectionKind.LOCK, ElectionKind.SEMAPHORE, ElectionKind.MEMBERSHIP)
+LOCKS: Final = (ElectionKind.LOCK, ElectionKind.SEMAPHORE)
+_OFTEN_EMPTY: Final = (*LOCKS, ElectionKind.MEMBERSHIP)
 FAILURES: Final = (StatementCode.FAILED, StatementCode.FAILING, StatementCode.OVERDUE)
 """The problems that an election can have while it has a leader, or needs none."""
 
@@ -87,6 +88,11 @@ def kind_of(name: str, cells: Collection[str]) -> ElectionKind:
     prefix = name[: name.find("/") + 1]
     by_cell = (kind for cell, kind in KIND_BY_CELL.items() if cell in cells)
     return KIND_BY_PREFIX.get(prefix) or next(by_cell, ElectionKind.ELECTION)
+
+
+def is_semaphore_queue(name: str) -> bool:
+    """Return whether this group has a semaphore's waiters. Its first member holds nothing."""
+    return name.startswith("semaphore/") and name.removeprefix("semaphore/").endswith("/queue")
 
 
 def summary_of(
@@ -163,8 +169,12 @@ def _explain(
     now_ms: int,
 ) -> tuple[Statement, ...]:
     kind = kind_of(name, values)
+    queue = queue_of(roster)
+    held_since_ms = None
+    if queue and kind in LOCKS and not is_semaphore_queue(name):
+        held_since_ms = _leads_since_ms(queue[0], roster.token or 0, records)
     return explain(
-        queue_of(roster),
+        queue,
         roster.token,
         control,
         records,
@@ -173,6 +183,7 @@ def _explain(
         jobs=jobs,
         may_idle=may_idle(kind, records, values),
         is_lock=kind in _OFTEN_EMPTY,
+        held_since_ms=held_since_ms,
     )
 
 
