@@ -26,8 +26,9 @@ def test_ready_follows_the_credentials(error, status):
             engine.on_request = fail
             await asyncio.sleep(4)
             assert ready("")[0] == status
+            assert "engine" in ready("")[2]
             mend(engine)
             await asyncio.sleep(20)
-            assert ready("")[0] == 200
+            assert ready("")[::2] == (200, "ok\n")
 
     simulate(story, seed=1)

@@ -62,8 +62,11 @@ def pages(board: Board, cluster: HasLastError | None = None) -> Pages:
 
 
 def _ready(cluster: HasLastError) -> PageAnswer:
-    if isinstance(cluster.last_error, NotAllowed):
+    error = cluster.last_error
+    if isinstance(error, NotAllowed):
         return HTTPStatus.SERVICE_UNAVAILABLE, TEXT, "the engine rejects this process\n"
+    if error is not None:  # an outage affects every process, so it must not take them all out of service
+        return HTTPStatus.OK, TEXT, "running, but requests to the engine fail; see the log\n"
     return HTTPStatus.OK, TEXT, "ok\n"
 
 

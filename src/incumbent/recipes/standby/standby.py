@@ -58,7 +58,7 @@ from incumbent.recipes.standby.passive import FollowerRefused, LeaderLacksRecord
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import StateMachine, use_rules
 from incumbent.recipes.standby.server import ReplicaServer
-from incumbent.recipes.standby.status import RULES_TAG, ReplicaStatus
+from incumbent.recipes.standby.status import RULES_TAG, AbsentReplicas, ReplicaStatus
 from incumbent.recipes.standby.stop_snapshot import StopSnapshot
 from incumbent.recipes.tasks import first_end
 from incumbent.system import callbacks
@@ -163,6 +163,7 @@ class Standby:
         self._election = cluster.election(f"standby/{name}", candidate=node, fenced=True)
         self._preference = self._election.preference  # while this replica can take over immediately
         self._backlog = BacklogWatch(self._context.lease_ttl)
+        self._absent = AbsentReplicas(node)
         self._engine = cluster.engine
         self._known = self._last_written = StandbyCell()
         self._version, self._read_s = 0, 0.0
@@ -201,20 +202,21 @@ class Standby:
         if not self._is_open:
             return ReplicaStatus(problem="the journal is not open")
         known, state, problem = self._known, self._state, ""
+        in_sync = self._absent.running(known.in_sync, self._now_s())
         if state.outputs.differs:
             problem = OUTPUTS_DIFFER
         elif not self.is_active and self._now_s() - self._read_s > ENGINE_READS_MAX * self._context.outage_s:
             problem = "this replica cannot reach the engine"
         elif known.in_sync.get(self.node) != state.journal.process:
             problem = "this replica is not in sync"
-        elif len(known.in_sync) < known.minimum:
+        elif len(in_sync) < known.minimum:
             problem = "too few replicas are in sync"
         elif not self.is_active and not self._is_current():
             problem = "this replica is still applying commands or taking a snapshot"
         return ReplicaStatus(
             problem=problem_for(self.name, known.problem) or problem,
             active=self.is_active,
-            in_sync=len(known.in_sync),
+            in_sync=len(in_sync),
             minimum=known.minimum,
             committed=state.committed,
             unapplied=state.log.end - state.applied,
@@ -311,6 +313,7 @@ class Standby:
         async def read() -> object:
             roster = await self._engine.roster(self._election.name)
             await self._read_set()
+            self._absent.saw(roster, self._known.in_sync, self._now_s())
             return roster.cursor
 
         async for _ in follow_group(self._context, self._election.name, read, lambda cursor: cursor):

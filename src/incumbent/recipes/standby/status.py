@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import ClassVar, Final, NamedTuple
 
-from incumbent.engines.api import Engine
+from incumbent.engines.api import Engine, Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.state.member_value import candidate_of, read_member
 from incumbent.recipes.standby.cell import CELL, FORCE_ADVICE, StandbyCell, decode_cell, problem_for
 from incumbent.recipes.standby.known_replicas import forget_replica, read_replicas
+from incumbent.system.unmocked import sleep
 
 RULES_TAG: Final = "rules_version"
+REJOIN_S: Final = 0.5
+"""A replica leaves the queue and joins again when its priority changes. It is down if it stays away this long."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -24,8 +28,8 @@ class ReplicaStatus:
     """Why the replica is not ready, or an empty string if it is."""
     active: bool = field(default=False, metadata={"help": "1 on the active replica"})
     """Whether this is the active replica."""
-    in_sync: int = field(default=0, metadata={"help": "Replicas in the in-sync set"})
-    """The number of in-sync replicas."""
+    in_sync: int = field(default=0, metadata={"help": "In-sync replicas that have a session"})
+    """The number of in-sync replicas, without those whose sessions have ended."""
     minimum: int = field(default=0, metadata={"help": "In-sync replicas that a commit needs"})
     """The number of in-sync replicas needed to commit a command."""
     committed: int = field(default=0, metadata={"help": "Committed records that this replica has"})
@@ -48,8 +52,23 @@ class ShardedStatus(ReplicaStatus):
     """The number of keys in those shards."""
 
 
+class AbsentReplicas:
+    """Notices in-sync replicas that have left the queue. An idle standby doesn't remove them from its set."""
+
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._since_s: dict[str, float] = {}
+
+    def saw(self, roster: Roster, in_sync: Collection[str], now_s: float) -> None:
+        absent = set(in_sync) - _candidates(roster) - {self._node}
+        self._since_s = {name: self._since_s.get(name, now_s) for name in absent}
+
+    def running(self, in_sync: Collection[str], now_s: float) -> list[str]:
+        return [name for name in in_sync if now_s - self._since_s.get(name, now_s) < REJOIN_S]
+
+
 class StandbyStatus(NamedTuple):
-    in_sync: list[str]
+    in_sync: list[str]  # without the replicas that are down
     minimum: int
     blocked: str  # why no command can be committed, and what to do; "" if the engine shows no reason
     degraded: str  # why one more failure would block writes, and what to do; "" if not, or already blocked
@@ -65,16 +84,21 @@ async def read_standby_status(engine: Engine, election: str) -> StandbyStatus | 
     if value is None:
         return None
     cell = decode_cell(value)
-    in_sync = sorted(cell.in_sync.keys() & cell.members.keys())
+    stored = cell.in_sync.keys() & cell.members.keys()
     # An unresponsive follower stays in the set until the next command, but its candidacy expires.
-    members = [read_member(entry) for entry in (await engine.roster(election)).members]
-    candidates = {name for name, _, _ in members}
+    roster = await engine.roster(election)
+    candidates = _candidates(roster)
+    if candidates and not stored <= candidates:
+        await sleep(REJOIN_S)
+        roster = await engine.roster(election)
+        candidates |= _candidates(roster)
+    in_sync = sorted(stored & candidates)
+    members = [read_member(entry) for entry in roster.members]
     tags = {name: info.tags.get(RULES_TAG, "") for name, info, _ in members if info}
     rules = {name: int(tag) for name, tag in sorted(tags.items()) if tag.isdecimal()}
-    available = candidates.intersection(in_sync)
-    missing = sorted({*await read_replicas(engine, election), *cell.members} - available)
+    missing = sorted({*await read_replicas(engine, election), *cell.members}.difference(in_sync))
     blocked, degraded = cell.problem or _shortage(cell, in_sync, len(candidates)), ""
-    if missing and len(available) <= cell.minimum and not blocked:
+    if missing and len(in_sync) <= cell.minimum and not blocked:
         names = ", ".join(missing)
         degraded = (
             f"one more failure stops all writes (down or out of sync: {names}). Start or repair {names}. "
@@ -85,7 +109,7 @@ async def read_standby_status(engine: Engine, election: str) -> StandbyStatus | 
 
 async def remove_replica(engine: Engine, election: str, node: str) -> bool:
     """Stop reporting a replica as missing. False if there is no such replica. Raises InvalidInput."""
-    if node in map(candidate_of, (await engine.roster(election)).members):
+    if node in _candidates(await engine.roster(election)):
         raise InvalidInput("node", f"{node} is running", "stop it first")
     if node in decode_cell((await engine.read_cell(election, CELL)).value).members:
         raise InvalidInput(
@@ -94,6 +118,10 @@ async def remove_replica(engine: Engine, election: str, node: str) -> bool:
             "start enough other replicas and let them commit a command first",
         )
     return await forget_replica(engine, election, node)
+
+
+def _candidates(roster: Roster) -> set[str]:
+    return set(map(candidate_of, roster.members))
 
 
 def _shortage(cell: StandbyCell, in_sync: list[str], candidates: int) -> str:
