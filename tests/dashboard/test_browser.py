@@ -82,11 +82,13 @@ def site(engine, scene, tmp_path_factory):
 
 
 @contextmanager
-def opened(browser, url, viewport=DESKTOP):
+def opened(browser, url, viewport=DESKTOP, **options):
     """A page that must raise no error, break no CSP rule, and contact no other host."""
     faults, origin = [], "/".join(url.split("/")[:3])
     scale = 1.5 if os.environ.get("INCUMBENT_TEST_SCREENSHOTS") else 1
-    with browser.new_context(viewport=viewport, http_credentials=LOGIN, device_scale_factor=scale) as context:
+    with browser.new_context(
+        viewport=viewport, http_credentials=LOGIN, device_scale_factor=scale, **options
+    ) as context:
         page = context.new_page()
         page.set_default_timeout(WAIT_S * 1000)
         page.on("pageerror", faults.append)
@@ -399,6 +401,30 @@ def test_a_hung_leader_is_a_problem_and_can_be_forced_out(browser, own):
             expect(fact(page, "Leader")).to_contain_text(f"-{standby.pid}-")
             expect(state(page)).to_have_text("Leading")
             screenshot(page, "incident-after-stuck", whole=True)
+
+
+@pytest.mark.parametrize(
+    ("zone", "name"), [("UTC", "UTC"), ("Asia/Kolkata", "UTC+5:30"), ("Etc/GMT+8", "UTC-8")]
+)
+def test_times_name_the_browsers_zone(browser, site, zone, name):
+    with opened(browser, site, timezone_id=zone) as page:
+        show(page, site, "outbox")
+        expect(page.locator(".axis .lane-name")).to_have_text(name)
+        expect(page.locator("td[data-label=Began]").first).to_have_text(
+            re.compile(rf":\d\d {re.escape(name)}$")
+        )
+
+
+def test_a_warning_about_a_change_stays_on_the_screen(browser, own):
+    url, site = own
+    assert main(["drain", url, "unused", "web"]) == 0
+    with opened(browser, site) as page:
+        show(page, site, "unused")
+        page.locator("main").get_by_role("button", name="Pause").click()
+        page.get_by_label("Reason").fill("testing")
+        page.keyboard.press("Enter")
+        expect(page.locator("#dialog-result")).to_contain_text("unused has no candidates")
+        expect(page.locator("dialog")).to_be_visible()
 
 
 def test_a_crash_loop_is_a_problem_in_one_lane(browser, own):

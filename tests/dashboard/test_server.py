@@ -14,6 +14,7 @@ import trustme
 
 from incumbent import blocking
 from tests.dashboard.processes import WAIT_S, connection, served, viewing
+from tests.examples import ROOT
 from tests.servers.redis import redis
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
@@ -154,6 +155,14 @@ def test_a_change_is_stored_logged_and_shown(cluster, files, guarded):
         assert change(verb="resume")["ok"]
     assert not change(verb="handover", candidate="absent")["ok"]
     assert "ada requests pause on jobs: first\\nsecond\n" in (files / "log").read_text()
+
+
+def test_a_proxy_must_pass_on_the_port_in_the_host_header(guarded):
+    """nginx's `$http_host` has the port that the browser used, and `$host` lacks it."""
+    assert "proxy_set_header Host $http_host;" in (ROOT / "docs/operations/dashboard.md").read_text()
+    script = ADA | {"Origin": "https://leaders.test:8443"}
+    assert request(guarded, "/static/app.js", script | {"Host": "leaders.test:8443"}).status == 200
+    assert request(guarded, "/static/app.js", script | {"Host": "leaders.test"}).status == 403
 
 
 def test_a_leader_that_works_is_not_forced_out(cluster, guarded):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict
@@ -18,10 +19,12 @@ from incumbent.leadership.reports.explanation import Statement, StatementCode, d
 from incumbent.leadership.reports.leader import Candidate, candidates_of
 from incumbent.leadership.reports.scheduled import OUTCOME_CELL, SCHEDULE_CELL, RunOutcome, ScheduledJob
 from incumbent.leadership.reports.summary import (
+    LOCKS,
     SUMMARY_CELLS,
     ElectionKind,
     ElectionSummary,
     explain_election,
+    is_semaphore_queue,
     may_idle,
     summary_of,
 )
@@ -54,7 +57,6 @@ LABELS: Final[Mapping[StatementCode, str]] = {
 }
 """The label of any other problem is "No leader"."""
 SILENT_REMEDY: Final = "A waiting candidate takes over when the lease expires. Start one if there is none."
-_LOCKS: Final = (ElectionKind.LOCK, ElectionKind.SEMAPHORE)
 _SHOWN_FOR_LOCKS: Final = (StatementCode.PAUSED, StatementCode.STUCK, StatementCode.DRAINED)
 """The other statements repeat a lock's queue, and call its holder a leader."""
 
@@ -122,7 +124,10 @@ async def read_page(
     candidates = candidates_of(roster, control, records)[:CANDIDATES_SHOWN_MAX]
     has_leader = summary.kind is not ElectionKind.MEMBERSHIP
     why = explain_election(name, roster, control, records, values, now_ms) if has_leader else ()
-    if summary.kind in _LOCKS:
+    if is_semaphore_queue(name):
+        summary = dataclasses.replace(summary, leader=None, token=None, since_ms=None)
+        has_leader = False
+    if summary.kind in LOCKS:
         why = tuple(statement for statement in why if statement.code in _SHOWN_FOR_LOCKS)
     row = _row(summary, why, system)
     detail = {
@@ -185,7 +190,9 @@ def _row(summary: ElectionSummary, why: Sequence[Statement], system: _SystemView
         return row("warning", "Paused", *_reason_and_remedy(paused), paused.code)
     if system.behind:
         return row("warning", "Out of sync", _sentence(system.behind))
-    if summary.kind in _LOCKS:
+    if is_semaphore_queue(summary.name) and summary.candidates:
+        return row("ok", "Waiting")
+    if summary.kind in LOCKS:
         return row("ok", "Held") if summary.candidates else row("idle", "Free")
     if summary.candidates:
         return row("ok", "Active" if summary.leader is None else "Leading")
@@ -306,7 +313,7 @@ async def _standby(context: ClientContext, summary: ElectionSummary, roster: Ros
     if found is None:
         return _SystemView({})
     lag = await read_lag(context.engine, summary.name, roster.token)
-    in_sync = set(found.in_sync).difference(found.missing)
+    in_sync = set(found.in_sync)
     behind = sorted({*lag, *found.missing} - in_sync)
     lag |= dict.fromkeys(in_sync, 0)  # they have every committed record
     replicas = [

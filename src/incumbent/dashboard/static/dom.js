@@ -97,9 +97,18 @@ export function range(least, most) {
 
 export const age = (ms) => (ms < 60e3 ? `${Math.floor(Math.max(0, ms) / 1000)} s` : duration(ms));
 
+// The browser's time zone, such as "UTC" or "UTC+5:30". The commands print UTC.
+export function zoneAt(ms) {
+  const east = -new Date(ms).getTimezoneOffset();
+  if (east === 0) return "UTC";
+  const hours = Math.floor(Math.abs(east) / 60);
+  const minutes = Math.abs(east) % 60;
+  return `UTC${east > 0 ? "+" : "-"}${hours}${minutes ? `:${minutes}` : ""}`;
+}
+
 export function clock(ms) {
   const date = new Date(ms);
-  const time = date.toLocaleTimeString("en-GB");
+  const time = `${date.toLocaleTimeString("en-GB")} ${zoneAt(ms)}`;
   if (date.toDateString() === new Date().toDateString()) return time;
   return `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${time}`;
 }

@@ -27,7 +27,8 @@ export function election(data, query, now, status) {
   const stuck = row.code === "stuck" && data.candidates[0];
   const lanes = data.candidates.map((one) => one.host);
   const history = { terms: data.terms, lanes, vacant: row.leader == null, stuck, silent: row.code === "silent", idle: words.idle, now };
-  const vacant = row.state === "idle" ? `${words.idle} for` : words.vacant;
+  let vacant = row.state === "idle" ? `${words.idle} for` : words.vacant;
+  if (row.kind === "lock" && data.candidates[0]?.ended) vacant = "Blocked for";
   const button = (verb, label, candidate) => status.operations && h("button", {
     "data-verb": verb, "data-candidate": candidate, "data-key": `${label}`, disabled: status.state !== "live",
     "aria-label": candidate != null && `${label}: ${candidate}`,

@@ -45,5 +45,6 @@ element("operation").addEventListener("submit", async (event) => {
   if (request !== sent) return;
   element("confirm").disabled = false;
   element("dialog-result").textContent = result.text;
-  if (result.ok) element("dialog").close();
+  // Any other text has a warning or explains why nothing changed, so it stays on the screen.
+  if (result.text === "done") element("dialog").close();
 });
