@@ -408,8 +408,8 @@ def test_a_hung_leader_is_a_problem_and_can_be_forced_out(browser, own):
 )
 def test_times_name_the_browsers_zone(browser, site, zone, name):
     with opened(browser, site, timezone_id=zone) as page:
-        show(page, site, "outbox")
-        expect(page.locator(".axis .lane-name")).to_have_text(name)
+        show(page, site, "billing")
+        expect(page.locator(".axis .zone")).to_have_text(name)
         expect(page.locator("td[data-label=Began]").first).to_have_text(
             re.compile(rf":\d\d {re.escape(name)}$")
         )
@@ -417,7 +417,8 @@ def test_times_name_the_browsers_zone(browser, site, zone, name):
 
 def test_a_warning_about_a_change_stays_on_the_screen(browser, own):
     url, site = own
-    assert main(["drain", url, "unused", "web"]) == 0
+    drain = [sys.executable, "-m", "incumbent", "drain", url, "unused", "web"]
+    subprocess.run(drain, timeout=WAIT_S, check=True)
     with opened(browser, site) as page:
         show(page, site, "unused")
         page.locator("main").get_by_role("button", name="Pause").click()

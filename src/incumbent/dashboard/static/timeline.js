@@ -89,7 +89,7 @@ export function timeline(history, span) {
   return h("div.timeline", null,
     lanesOf(visible, history.lanes).map(([id, label, own]) => lane(id, label, own.map(bar))),
     lane("gaps", h("span.muted", null, idle && idle === gaps.length ? history.idle : "No leader"), gaps.map(gap)),
-    h("div.lane.axis", { "aria-hidden": "true" }, h("div.lane-name.muted", null, !history.relative && zoneAt(end)), h("div.track", null,
+    h("div.lane.axis", { "aria-hidden": "true" }, h("div.zone", null, !history.relative && zoneAt(end)), h("div.track", null,
       ticks.map(([at, text]) => h("span", { style: `left:${x(at)}%` }, text)))),
     h("ul.legend", null,
       !history.relative && key("i.swatch.current", "Current term"),
