@@ -95,6 +95,13 @@ PROGRAMS = {
         differs={"err": "incumbent: e: stopping COMMAND, which has reached its --time-limit of 1 s\n"},
         manual="reports that the limit was reached",
     ),
+    "trap that logs and starts a child": Program(
+        BASH + "exec > >(trap '' TERM; tee log); trap '(sleep 0.5; echo saved) & exit 1' TERM\n"
+        "{ sh -c 'touch ready; exec sleep 60'; } 2> /dev/null",
+        Result(1, "saved\n", files={"log": "saved\n"}),
+        wrapper=("timeout", "60"),
+        signal=signal.SIGTERM,
+    ),
     "child of a stopped job": Program(
         BASH + f"{LISTEN} signals 60; echo no",
         Result(-signal.SIGTERM, files={"signals": "SIGTERM\n"}),

@@ -36,6 +36,22 @@ def test_script_that_can_start_has_no_missing_interpreter(content, tmp_path):
 
 
 @pytest.mark.linux
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        (b"no-such-php\n", "the interpreter no-such-php of"),
+        (b"sh\r\n", "Windows line ends"),
+        (b"sh \n", None),
+        (b"-S no-such-php\n", None),
+        (b"A=b\n", None),
+    ],
+)
+def test_interpreter_behind_env_is_looked_up_if_it_is_a_plain_name(line, cause, tmp_path):
+    found = missing_interpreter(script(tmp_path / "job", b"#!/usr/bin/env " + line))
+    assert found is None if cause is None else cause in found
+
+
+@pytest.mark.linux
 def test_broken_script_does_not_count_if_a_later_one_on_the_path_works(tmp_path, monkeypatch):
     script(tmp_path / "a" / "job", b"#!/no/such/shell\n")
     monkeypatch.setenv("PATH", f"{tmp_path}/a:{tmp_path}/b")

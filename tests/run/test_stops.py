@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+import incumbent.blocking
 from incumbent.run.exit_limit import LEAVE_S_MAX
 from tests.run.hosts import as_a_service, candidates, environment, hosts_in, is_alive, until, until_written
 from tests.servers.redis import redis
@@ -76,13 +77,40 @@ def test_leftovers_keep_the_lease_and_are_not_checked_for_health(hosts):
     until(hosts.path("second").exists, "the next host leads")
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT])
 def test_stop_signal_ends_the_wait_for_leftovers(hosts, number):
     process, daemon = start_lingering(hosts)
     process.send_signal(number)
     code, errors = finish(process)
-    assert (code, is_alive(daemon)) == (0, False)
+    assert (code, is_alive(daemon)) == (128 + number, False)
     assert f"left process {daemon} running" in errors
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGQUIT])
+def test_leftovers_of_a_program_that_obeys_a_stop_signal_are_stopped_immediately(hosts, number):
+    process = start(hosts, f"trap 'exit 0' INT QUIT; {LEAVES_A_DAEMON}; wait", "--stop-grace", "300")
+    process.send_signal(number)
+    assert finish(process)[0] == 0
+
+
+@pytest.mark.parametrize(("seconds", "outcome"), [("0.1", "succeeded"), ("300", "interrupted")])
+def test_run_has_succeeded_only_if_its_leftovers_have_finished(hosts, seconds, outcome):
+    assert (
+        hosts.run("sh", "-c", f"sleep {seconds} &", options=("--once-per", "1d", "--stop-grace", "2"))[0] == 0
+    )
+    with incumbent.blocking.connect(hosts.url) as cluster:
+        (election,) = cluster.elections()
+    assert [job.outcome for job in election.jobs] == [outcome]
+
+
+def test_leftovers_of_a_service_in_a_configuration_file_are_stopped_immediately(hosts):
+    script = f"[ -e on ] && exec sleep 300; {LEAVES_A_DAEMON}; exit 1"
+    table = f'[elections.e]\nstop_grace = 300\ncommand = ["sh", "-c", "{script}"]'
+    hosts.path("run.toml").write_text(f'url = "{hosts.url}"\n{table}')
+    call = [sys.executable, "-m", "incumbent", "run", "--config", "run.toml"]
+    hosts.started.append(subprocess.Popen(call, cwd=hosts.directory))
+    until_written(hosts.path("on"))
+    until(lambda: not is_alive(int(hosts.path("daemon").read_text())), "the daemon is dead")
 
 
 def test_leftovers_do_not_outlive_the_lease_of_a_paused_supervisor(hosts, server):
@@ -151,15 +179,16 @@ def test_hanging_health_check_does_not_delay_the_exit(hosts):
     until(lambda: not is_alive(check), "the check is dead")
 
 
-def test_health_check_counts_again_if_a_program_keeps_running_after_sigquit(hosts):
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGQUIT])
+def test_health_check_counts_again_if_a_program_keeps_running_after_a_signal(hosts, number):
     process = start(
         hosts,
-        "trap 'touch closed' QUIT; echo on > on; while :; do sleep 0.1; done",
+        "trap 'touch closed' INT QUIT; echo on > on; while :; do sleep 0.1; done",
         "--stop-grace",
         "1",
         *HEALTH,
     )
-    process.send_signal(signal.SIGQUIT)
+    process.send_signal(number)
     code, errors = finish(process)
     assert code == 75
     assert "unhealthy" in errors

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import subprocess
 from collections.abc import Sequence
@@ -38,6 +39,7 @@ class TreeEnd:
 
     code: int  # COMMAND's exit code, as shells give it
     refused: int | None = None  # COMMAND was not started: an errno, 0 if the lease was almost over
+    had_leftovers: bool = False  # processes outlived COMMAND, and had to be stopped
 
 
 class CommandTree:
@@ -56,7 +58,10 @@ class CommandTree:
         self.dead: asyncio.Future[TreeEnd] = self._loop.create_future()
         self.is_stopping = False  # whether STOP was sent
         self.lingers = False  # whether COMMAND has exited by itself, and has left processes behind
-        self._linger_s = plan.stop_grace_ns / NS_PER_S
+        self._stop_grace_s = plan.stop_grace_ns / NS_PER_S
+        self._stop_expected_until = 0.0
+        self._has_lingered = False  # for the whole grace
+        self._had_leftovers = False
         self.started = False  # whether START was sent
         self._started_s = 0.0
         self.in_cgroup = False  # whether the tree has a cgroup; see also `TreePlan.joins_cgroup`
@@ -122,6 +127,15 @@ class CommandTree:
         return self.started and not self.dead.done()
 
     @property
+    def is_in_service(self) -> bool:
+        """Whether COMMAND runs, and has not been told to stop."""
+        return self.runs and not self.lingers and not self.is_stopping and not self._is_stop_expected
+
+    @property
+    def _is_stop_expected(self) -> bool:
+        return self._loop.time() < self._stop_expected_until
+
+    @property
     def lives_s(self) -> float:
         return self._loop.time() - self._started_s
 
@@ -172,15 +186,16 @@ class CommandTree:
         self.is_stopping = True
         self._order(TreeOrder.STOP, round(grace_s * NS_PER_S))
 
-    def hurry(self) -> None:
-        """Stop the processes that COMMAND leaves behind as soon as it has exited."""
-        self._linger_s = 0.0
+    def expect_stop(self) -> None:
+        """COMMAND has received a signal that may stop it. If it still runs after the grace, it has ignored that."""
+        self._stop_expected_until = self._loop.time() + self._stop_grace_s
         if self.lingers:
-            self._stop_leftovers()
+            self.stop(self._stop_grace_s)
 
-    def _stop_leftovers(self) -> None:
-        if self.runs:
-            self.stop(self._plan.stop_grace_ns / NS_PER_S)
+    def _end_lingering(self) -> None:
+        if self.runs and not self.is_stopping:
+            self._has_lingered = True
+            self.stop(self._stop_grace_s)
 
     def close(self) -> None:
         """Without a tree, the watchdog ends. With one, it ends the tree first."""
@@ -226,9 +241,11 @@ class CommandTree:
                 self._refused = value
                 if value == 0:  # nothing was forked
                     self._end()
+            case TreeReport.LINGERS if self._is_stop_expected:
+                self.stop(self._stop_grace_s)
             case TreeReport.LINGERS:
                 self.lingers = True
-                self._loop.call_later(self._linger_s, self._stop_leftovers)
+                self._loop.call_later(self._stop_grace_s, self._end_lingering)
             case TreeReport.LEFT if not self._plan.repeated:
                 self._report_leftover(value)
             case TreeReport.UNDEAD:
@@ -242,17 +259,21 @@ class CommandTree:
 
     def _report_leftover(self, pid: int) -> None:
         """A job's output may be incomplete although its exit code is 0, so that is an error, which --quiet shows."""
-        grace_s = self._plan.stop_grace_ns / NS_PER_S
-        text = f"{self._plan.name} left process {pid} running, which has {grace_s:g} s at most to exit on SIGTERM"
-        if self._plan.lingers:
-            logger.error("%s. If it must finish, have COMMAND wait for it, or raise --stop-grace", text)
-        else:
-            logger.warning("%s", text)
+        self._had_leftovers = True
+        advice = ". If it must finish, have COMMAND wait for it" if self._has_lingered else ""
+        logger.log(
+            logging.ERROR if self._plan.lingers else logging.WARNING,
+            "%s left process %d running, which has %g s at most to exit on SIGTERM%s",
+            self._plan.name,
+            pid,
+            self._stop_grace_s,
+            advice,
+        )
 
     def _end(self, code: int = KILLED) -> None:
         self._proofs.living.discard(self._plan.id)
         if not self.dead.done():
-            self.dead.set_result(TreeEnd(code, self._refused))
+            self.dead.set_result(TreeEnd(code, self._refused, self._had_leftovers))
 
     def _on_watchdog_gone(self) -> None:
         self._loop.remove_reader(self._channel)

@@ -9,7 +9,9 @@ from typing import Final
 PRIVATE_URL: Final = "INCUMBENT_RUN_URL"
 """How `--config` and `manage.py lead` pass the URL. Other users can read arguments, and COMMAND would
 inherit INCUMBENT_URL."""
-FOR_THE_SUPERVISOR: Final = (PRIVATE_URL, "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
+RESPAWNED: Final = "INCUMBENT_RUN_RESPAWNED"
+"""Set by `--config` for a supervisor that it starts again when COMMAND exits, which makes COMMAND a service."""
+FOR_THE_SUPERVISOR: Final = (PRIVATE_URL, RESPAWNED, "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
 
 
 def callers_environment() -> dict[str, str]:

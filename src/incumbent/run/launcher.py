@@ -12,7 +12,7 @@ from itertools import count
 from incumbent.errors import Unsupported
 from incumbent.guardian.tree_proofs import TreeProofs
 from incumbent.run.command_tree import NS_PER_S, CommandTree
-from incumbent.run.environment import callers_environment
+from incumbent.run.environment import RESPAWNED, callers_environment
 from incumbent.run.options import RunOptions
 from incumbent.run.orders import TreePlan
 from incumbent.run.token_file import TOKEN_FILE, TokenFile
@@ -48,9 +48,10 @@ class Launcher:
     async def command(self) -> CommandTree:
         """COMMAND, with standard input and the terminal."""
         options = self._options
+        is_restarted = options.restart or RESPAWNED in os.environ
         plan = replace(
             self._plan("COMMAND", options.command, options.grace, options.stop_grace),
-            lingers=not options.restart,
+            lingers=options.is_job or not is_restarted,
             is_job=options.is_job,
             isolated=options.isolate,
             leftover=str(self.token_file.own or ""),

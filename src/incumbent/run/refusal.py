@@ -18,7 +18,10 @@ STARTS_ELSEWHERE: Final = frozenset({"docker", "systemd-run", "tmux"})
 """These have a service start the work, below another parent. Nothing here can prove that it has ended."""
 SCRIPT_HEAD_BYTES: Final = 256
 """How much of a script the kernel reads."""
-_INTERPRETER: Final = re.compile(rb"#![ \t]*([^ \t\n\0]+)[ \t\n\0]")
+_INTERPRETER: Final = re.compile(
+    rb"#![ \t]*(?P<interpreter>[^ \t\n\0]+)(?=[ \t\n\0])(?:[ \t]+(?P<name>\w[\w.+-]*\r?)[ \t]*\n)?"
+)
+"""`name` is the line's only argument if that is a plain word, as in ``#!/usr/bin/env python3``."""
 
 
 def can_isolate() -> bool:
@@ -66,13 +69,22 @@ def _missing_interpreter_of(path: Path) -> str | None:
             found = _INTERPRETER.match(file.read(SCRIPT_HEAD_BYTES))
     except OSError:
         return None  # a program need not be readable
-    if found is None or os.path.exists(found[1]):
+    name = None if found is None else _missing_program(found)
+    if name is None:
         return None
-    if found[1].endswith(b"\r"):
+    if name.endswith("\r"):
         return f"{path} has Windows line ends (CRLF), so its interpreter was not found; convert it to LF"
-    return (
-        f"the interpreter {os.fsdecode(found[1])} of {path} was not found; install it, or correct the #! line"
-    )
+    return f"the interpreter {name} of {path} was not found; install it, or correct the #! line"
+
+
+def _missing_program(line: re.Match[bytes]) -> str | None:
+    interpreter = os.fsdecode(line["interpreter"])
+    if not os.path.exists(interpreter):
+        return interpreter
+    if Path(interpreter).name != "env" or line["name"] is None:
+        return None
+    name = os.fsdecode(line["name"])
+    return None if _files_named(name) else name
 
 
 def _files_named(command: str) -> list[Path]:

@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 from incumbent.errors import IncumbentError
 from incumbent.run import signals
 from incumbent.run.entries import ElectionEntry
-from incumbent.run.environment import PRIVATE_URL, callers_environment
+from incumbent.run.environment import PRIVATE_URL, RESPAWNED, callers_environment
 from incumbent.run.options import EXIT_OWN_ERROR
 from incumbent.run.restarts import PAUSE_S_MAX, Restarts
 from incumbent.run.service_manager import ServiceManager
@@ -148,6 +148,8 @@ class _Running:
         environment, parent = callers_environment(), os.getpid()
         if self.entry.url is not None:
             environment[PRIVATE_URL] = self.entry.url
+        if self.entry.respawn:
+            environment[RESPAWNED] = "1"
         self.is_starting = True
         try:
             # It inherits the signal mask, so a signal that arrives during its start waits for it.

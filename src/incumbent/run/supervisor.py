@@ -108,6 +108,7 @@ class Supervisor:
         self._leading: asyncio.Task[int] | None = None
         self._began = False  # whether COMMAND was ever started
         self._interrupted = False  # by Ctrl-C or a closed terminal
+        self._cut_short = 0  # the exit code for a signal that has stopped COMMAND's leftovers
         self._skipped = False  # another host has run COMMAND for this period
         self._gave_up: int | None = (
             None  # the exit code, once this process was told to stop while COMMAND did not run
@@ -181,7 +182,10 @@ class Supervisor:
                 self._exit_limit.start(self._standby_grace_s())
             elif number == signal.SIGTSTP or (number in signals.SUSPENDING and from_terminal):
                 signals.suspend(number)
-        elif number == signal.SIGTERM:
+            return
+        if ends and tree.lingers:
+            self._cut_short = 128 + number
+        if number == signal.SIGTERM:
             self._restarts = False
             self._say_stopping()
             tree.stop(self._options.stop_grace)
@@ -190,7 +194,7 @@ class Supervisor:
             if ends and (from_terminal or hung_up or number == signal.SIGINT):
                 self._restarts = False
                 self._interrupted = True
-                tree.hurry()
+                tree.expect_stop()
             self._forward(tree, number, from_terminal=from_terminal)
 
     def _forward(self, tree: CommandTree, number: int, *, from_terminal: bool) -> None:
@@ -203,6 +207,7 @@ class Supervisor:
         tree.signal(number)
         if number in signals.GRACEFUL:
             self._no_restart_until = time.monotonic() + self._options.stop_grace
+            tree.expect_stop()
         elif number in signals.SUSPENDING:
             self._follow_suspension(tree, number, time.monotonic() + SUSPENDS_WITHIN_S)
 
@@ -398,9 +403,7 @@ class Supervisor:
     def _tree_in_service(self) -> CommandTree | None:
         """A program that is stopping closes its ports first, so a failed health check then means nothing."""
         tree = self._tree
-        if tree is None or not tree.runs or tree.is_stopping or tree.lingers or self._is_stop_requested():
-            return None
-        return tree
+        return tree if tree is not None and tree.is_in_service else None
 
     def _election(self, cluster: Cluster, health: HealthCommand | None) -> Election:
         options = self._options
@@ -434,7 +437,7 @@ class Supervisor:
                 end, lived_s = await self._run_once(term)
                 if not self._restarts or end.refused or time.monotonic() < self._no_restart_until:
                     self._finished = self._code(end)
-                    self._report_outcome(term, self._finished)
+                    self._report_outcome(term, self._finished, end)
                     if self._is_stop_requested():
                         self._exit_limit.start()
                     return self._finished
@@ -453,17 +456,16 @@ class Supervisor:
                 await self._prepare()
                 await sleep(pause_s)
 
-    def _report_outcome(self, term: Term, code: int) -> None:
+    def _report_outcome(self, term: Term, code: int, end: TreeEnd) -> None:
         """Tell the history whether COMMAND finished, failed or was stopped."""
         was_stopped = self._is_stop_requested()
+        is_complete = code == 0 and not was_stopped and not end.had_leftovers
         # Stopping a service is normal, but a stopped job has lost its period's run.
         if self._once_per is None:
             has_failed = code != 0 and not self._skipped and not was_stopped
         else:
-            has_failed = (code != 0 or was_stopped) and not self._skipped
-        body_of(term).set_outcome(
-            _exit_error(code) if has_failed else None, finished=code == 0 and not was_stopped
-        )
+            has_failed = not is_complete and not self._skipped
+        body_of(term).set_outcome(_exit_error(code) if has_failed else None, finished=is_complete)
 
     async def _run_once(self, term: Term) -> tuple[TreeEnd, float]:
         tree = await self._prepare()
@@ -540,7 +542,7 @@ class Supervisor:
     def _code(self, end: TreeEnd) -> int:
         match end.refused:
             case None:
-                return end.code
+                return end.code or self._cut_short
             case 0:
                 logger.error(TOO_LATE)
                 return EXIT_NOT_LEADING

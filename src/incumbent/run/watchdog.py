@@ -70,7 +70,6 @@ class TreeWatchdog:
         self._until_ns = 0  # the time to live, from HOLD
         self._stop_ns: int | None = None  # when a requested stop becomes SIGKILL
         self._terminated = False
-        self._asked = set[int]()  # the processes that have had their SIGTERM
         self._killed_ns: int | None = None
         self._told_undead = False
 
@@ -130,7 +129,6 @@ class TreeWatchdog:
             self._terminated, self._killed_ns, self._stop_ns, self._told_undead = False, None, None, False
             if self._orphaned or not self._plan.repeated:
                 return True
-            self._asked.clear()
             self._waiting.close()
             self._waiting = self._forked()
             return False
@@ -242,17 +240,11 @@ class TreeWatchdog:
         if self._command is None:
             self._end_others()
         elif self._plan.is_job:
-            self._ask_to_end(self._processes())
+            for pid in self._processes():
+                terminate(pid)
         else:
             terminate(self._command)
         self._terminated = True
-
-    def _ask_to_end(self, pids: list[int]) -> None:
-        """Each process gets SIGTERM only once, because many programs abort their shutdown at the second."""
-        for pid in pids:
-            if pid not in self._asked:
-                self._asked.add(pid)
-                terminate(pid)
 
     def _processes(self) -> list[int]:
         """COMMAND's processes, parents first. The first process of a pid namespace is ours, and is left out."""
@@ -286,11 +278,13 @@ class TreeWatchdog:
 
     def _end_others(self) -> None:
         """COMMAND has ended. What it left behind is asked to end, and killed after the grace of a stop."""
-        left = self._processes()
+        # A stopped job's processes have had their SIGTERM, or belong to its clean-up.
+        left = [] if self._terminated and self._plan.is_job else self._processes()
         if left and not self._terminated:
             self._report(TreeReport.LEFT, left[0])
         self._terminated = True
-        self._ask_to_end(left)
+        for pid in left:
+            terminate(pid)
         if self._stop_ns is None:
             self._stop_ns = _now_ns() + self._plan.stop_grace_ns
 

@@ -58,7 +58,7 @@ PROGRAMS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the processes that a job has left are stopped before they can finish",
         "run/launcher.py",
-        "lingers=not options.restart,",
+        "lingers=options.is_job or not is_restarted,",
         "lingers=False,",
         (suite(f"{OF_STOPS}::test_leftovers_keep_the_lease_and_are_not_checked_for_health"),),
     ),

@@ -158,8 +158,9 @@ def _inherited() -> list[int]:
 
 
 def _log_to_stderr(*, quiet: bool) -> None:
-    logging.basicConfig(stream=sys.stderr, level=logging.WARNING, format="incumbent: %(message)s")
-    get_logger("incumbent").setLevel(logging.ERROR if quiet else logging.WARNING)
+    level = logging.ERROR if quiet else logging.WARNING  # for drivers too, because cron mails any output
+    logging.basicConfig(stream=sys.stderr, level=level, format="incumbent: %(message)s")
+    get_logger("incumbent").setLevel(level)
     logger.setLevel(logging.ERROR if quiet else logging.INFO)
 
 
