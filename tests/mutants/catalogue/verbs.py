@@ -15,6 +15,10 @@ OF_PREFERENCE: Final = "tests/leadership/campaign/test_preference.py"
 OF_HANDOVER: Final = "tests/leadership/campaign/test_handover.py"
 OF_OPERATIONS: Final = "tests/leadership/test_operations.py"
 OF_SUCCESSOR: Final = "tests/leadership/test_confirmed_successor.py"
+OF_IDLE_STANDBY: Final = (
+    "tests/recipes/standby/test_monitoring.py::"
+    "test_an_idle_standby_whose_followers_sessions_have_ended_is_not_writable"
+)
 OF_REPORTING: Final = "tests/leadership/reports/test_reporting.py"
 
 VERBS: Final[tuple[Mutant, ...]] = (
@@ -38,6 +42,20 @@ VERBS: Final[tuple[Mutant, ...]] = (
         "        if code is not ResultCode.GONE:\n",
         "        if True:\n",
         (suite(f"{OF_SUCCESSOR}::test_a_term_that_is_recorded_after_its_end_confirms_an_anointment"),),
+    ),
+    Mutant(
+        "an idle standby counts followers without a session as ready",
+        "recipes/standby/standby.py",
+        "self._absent.running(known.in_sync, self._now_s())",
+        "list(known.in_sync)",
+        (suite(OF_IDLE_STANDBY),),
+    ),
+    Mutant(
+        "the status of an idle standby counts followers without a session",
+        "recipes/standby/status.py",
+        "sorted(stored & candidates)",
+        "sorted(stored)",
+        (suite(OF_IDLE_STANDBY),),
     ),
     Mutant(
         "evict removes a member whose work outlasts its term",
