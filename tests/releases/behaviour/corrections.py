@@ -7,8 +7,17 @@ import pytest
 
 MOVED_IN_BENCH = {"../bench/dashboard.py": {"rules.member_value": "state.member_value"}}  # an internal module
 LAST_RUN = {"web-1.*On time": "web-1.*Succeeded"}
+VERDICTS = {
+    "cli/test_doctor.py": {
+        "nsuitable for elections": "nno fault found; add --write to check that this user can lead"
+    },
+    "cli/test_listing.py": {
+        'output.out == "done\\n"': 'output.out == ("paused\\n" if is_empty else "done\\n")'
+    },
+}
 REWORDED = {
     "0.3.0": {
+        **VERDICTS,
         **MOVED_IN_BENCH,
         "cli/test_certificates.py": {
             "no candidate stands": "There are no candidates.",
@@ -101,19 +110,21 @@ REWORDED = {
         "surroundings/test_surroundings.py": {"is gone, as after": "is missing, as it is after"},
     },
     "0.4.0": {
+        **VERDICTS,
         **MOVED_IN_BENCH,
         "contrib/test_apscheduler_asyncio.py": {
             "may overlap with the next leader's runs": "count toward the next leader's max_instances"
         },
         "dashboard/test_browser.py": LAST_RUN,
     },
-    "0.5.0": {"dashboard/test_browser.py": LAST_RUN},
+    "0.5.0": {**VERDICTS, "dashboard/test_browser.py": LAST_RUN},
     "0.6.0": {
+        **VERDICTS,
         "dashboard/test_browser.py": LAST_RUN,
         # An internal constant has moved, so these tests wait for its default.
         "recipes/standby/test_changed_code.py": {'"COMPARE_S", 0.5)': '"COMPARE_S", 0.5, raising=False)'},
     },
-    "0.7.0": {"dashboard/test_browser.py": LAST_RUN},
+    "0.7.0": {**VERDICTS, "dashboard/test_browser.py": LAST_RUN},
 }
 """By release and file: the expected text that has changed, and its replacement. These tests still have to pass."""
 
