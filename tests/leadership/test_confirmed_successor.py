@@ -5,8 +5,12 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from incumbent.errors import EngineUnavailable
+from incumbent.leadership.campaign import handover
+from incumbent.leadership.campaign.handover import HandoverProcedure
 from incumbent.leadership.operations import OBEY_S
 from incumbent.leadership.results import ResultCode
+from incumbent.leadership.watch import wait_until
 from incumbent.recipes import Lock
 from tests.leadership.lab import TTL_S, cut, until
 from tests.leadership.test_operations import play
@@ -68,6 +72,37 @@ def test_a_handover_fails_if_the_successor_dies_after_the_leaders_term(verb):
         assert (outcome.code, outcome.candidate, t.leaders) == (ResultCode.GONE, "b", ["a", "c"])
 
     play(story)
+
+
+@pytest.mark.parametrize("verb", ["handover", "handover to any"])
+def test_a_handover_succeeds_although_an_earlier_release_replies_not_ready_after_it(verb, monkeypatch):
+    async def fail_after_the_term(_):
+        raise EngineUnavailable("this cluster object is closed")
+
+    monkeypatch.setattr(HandoverProcedure, "_until_followed", fail_after_the_term)
+
+    async def story(t, operations):
+        await t.add("a", body=stops_after(1))
+        await t.add("b")
+        outcome = await move(operations, verb, "b")
+        assert (outcome.code, outcome.candidate, t.leading) == (ResultCode.DONE, "b", ["b"])
+
+    play(story)
+
+
+def test_the_leaders_own_handover_succeeds_if_the_engine_fails_after_the_term(monkeypatch):
+    async def story(t, _):
+        async def fail_after_the_term(*arguments):
+            if t.leading != ["a"]:
+                raise EngineUnavailable("this cluster object is closed")
+            return await wait_until(*arguments)
+
+        monkeypatch.setattr(handover, "wait_until", fail_after_the_term)
+        result = await t.elections["a"].handover("b")
+        assert (result.code, result.successor, result.leaderless_s) == (ResultCode.DONE, "b", None)
+        await until(lambda: t.leading == ["b"])
+
+    play(story, "a", "b")
 
 
 def test_anointing_a_dead_candidate_fails_also_when_repeated():

@@ -312,16 +312,20 @@ class Operations:
                 return ResultCode(answer.refused) if answer.refused else ResultCode.DONE
             return None if state.has(leader) else ResultCode.TERM_OVER
 
+        def handed_over(state: ElectionState) -> ResultCode | None:
+            record = next((r for r in state.records if r.token == before.roster.token), None)
+            return ResultCode.DONE if record is not None and record.reason == Reason.HANDED_OVER else None
+
         def ended(state: ElectionState) -> ResultCode | None:
             """After the leader has left, its reply and the history say why."""
-            record = next((r for r in state.records if r.token == before.roster.token), None)
-            if record is not None and record.reason == Reason.HANDED_OVER:
-                return ResultCode.DONE
-            return answered(state) if _answered(state.control, request) else None
+            return handed_over(state) or (answered(state) if _answered(state.control, request) else None)
 
         code = await self._until(answered, warm_s + drain_s + OBEY_S)
         if code is ResultCode.TERM_OVER:
             code = await wait_until(self._context, self.election, ended, self._context.outage_s) or code
+        if code is ResultCode.NOT_READY and not _chosen_for(ask, (await self._look()).control):
+            # That reply follows an engine error. Up to 0.7.0, a leader also sends it if it closes after handing over.
+            code = await wait_until(self._context, self.election, handed_over, self._context.outage_s) or code
         if code is ResultCode.DONE:
             return await self._until_taken_over(leader, before.roster.token or 0, ask)
         follows = _leader(await self._look(history=True))

@@ -148,7 +148,10 @@ class HandoverProcedure:
                 return None
             return (self._context.environment.clock.now_ns() - ended_ns) / NS_PER_S
 
-        return await wait_until(self._context, self._election, begun, SEEN_S_MAX)
+        try:
+            return await wait_until(self._context, self._election, begun, SEEN_S_MAX)
+        except EngineError:  # the term has been handed over, even if the program now closes its client
+            return None
 
     async def _withdraw(self, successor: Successor) -> None:
         await self._change(lambda c: replace(c, successor=None) if c.successor == successor else c)
