@@ -36,12 +36,12 @@ async def test_two_unused_servers_with_one_server_id_are_a_fault():
 async def test_a_replica_and_other_names_are_not_blamed_until_it_takes_over(tmp_path, version):
     with mysql(version, replica=True) as server, proxied(tmp_path, server.addresses[PRIMARY]) as proxy:
         primary, replica = server.addresses[PRIMARY], server.addresses[REPLICA]
-        await expect_together(url(replica, primary, other_name(primary), proxy))
+        await expect_together(url(replica, primary, other_name(primary), proxy), not_compared=[replica])
         server.ask("SET GLOBAL read_only = OFF", name=REPLICA)
-        await expect_together(url(primary, replica))
+        await expect_together(url(primary, replica), not_compared=[replica])
         await new_token(url(primary))
         server.until_replicated()
-        await expect_together(url(primary, replica))
+        await expect_together(url(primary, replica), not_compared=[replica])
         server.promote()
         await registry.bump(url(replica))
         await expect_separate(url(primary, replica), [primary], [replica])

@@ -38,3 +38,5 @@ async def test_another_primary_or_its_standby_is_a_fault_for_an_ordinary_role():
             server.ask("REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC")
         await expect_separate(url(a, b, user="app"), [a], [b])
         await expect_together(url(b, standby, user="app"), not_compared=[standby])
+        first.make_read_only()
+        await expect_together(url(a, b), not_compared=[a])

@@ -29,7 +29,7 @@ async def test_sentinels_of_two_primaries_with_one_name_are_a_fault(tmp_path_fac
         assert "not a node of a Redis Cluster" in await command("doctor", plain, code=2)
 
 
-async def test_sentinels_that_use_other_names_missed_a_failover_or_are_down_are_not_blamed(tmp_path):
+async def test_sentinels_are_blamed_only_if_they_lead_to_two_writable_primaries(tmp_path):
     with (
         redis(tmp_path, "--repl-diskless-sync-delay", "0", replica=True) as server,
         proxied(tmp_path, server.addresses[PRIMARY]) as proxy,
@@ -41,10 +41,13 @@ async def test_sentinels_that_use_other_names_missed_a_failover_or_are_down_are_
         monitored = {"old": server.addresses[PRIMARY], "proxied": proxy, "new": server.addresses[REPLICA]}
         for name, primary in monitored.items():
             start_sentinel(server, name, primary)
-        sentinels = [server.addresses[name] for name in monitored]
-        await expect_together(through_sentinels(*sentinels, other_name(sentinels[0])))
+        old, behind_proxy, new = (server.addresses[name] for name in monitored)
+        await expect_together(through_sentinels(old, behind_proxy, other_name(old)))
+        await expect_separate(through_sentinels(new, old, behind_proxy), [new], [old, behind_proxy])
         server.kill("old")
-        await expect_together(through_sentinels(*sentinels), not_compared=sentinels[:1])
+        await expect_together(through_sentinels(old, behind_proxy), not_compared=[old])
+        server.kill()
+        await expect_together(through_sentinels(new, behind_proxy), not_compared=[behind_proxy])
 
 
 async def test_two_clusters_are_a_fault_for_a_user_who_cannot_list_their_nodes(tmp_path_factory):

@@ -40,10 +40,10 @@ DOCTORS: Final[tuple[Mutant, ...]] = (
         ),
     ),
     Mutant(
-        "doctor takes Redis's empty replication ID for a shared one",
+        "doctor takes a promoted Redis replica for its former primary",
         "engines/redis/comparison.py",
-        '- {b"", _NO_ID}',
-        '- {b""}',
+        "^run_id:",
+        "^master_replid2?:",
         (suite("tests/engines/redis/test_comparison.py"),),
     ),
     Mutant(

@@ -29,11 +29,13 @@ async def compare_servers(settings: MysqlSettings) -> list[Finding]:
         return []
     stores = {name: MysqlStore(replace(settings, hosts=(host,))) for name, host in hosts.items()}
     locks = {name: f"incumbent-doctor-{secrets.token_hex(8)}" for name in hosts}
+    comparison = ServerComparison()
 
     async def take_lock(name: str) -> bool:
         """Returns whether the server can grant the engine's locks."""
         store = stores[name]
         if await _is_replica(store):
+            comparison.skip(name, "it is a replica or read-only; check that it follows a server in this URL")
             return False
         if not _cluster_of(store):
             await store.pool.run(f"SELECT GET_LOCK('{locks[name]}', 0)")
@@ -51,7 +53,6 @@ async def compare_servers(settings: MysqlSettings) -> list[Finding]:
     async with AsyncExitStack() as stack:
         for store in stores.values():
             stack.push_async_callback(store.close)
-        comparison = ServerComparison()
         can_grant = await comparison.ask(stores, take_lock)
         primaries = [name for name in can_grant if can_grant[name]]
         return comparison.findings(await comparison.ask(primaries, signs_of), FIX)

@@ -1,6 +1,6 @@
-"""Checks for `incumbent doctor` that the nodes or Sentinels in a URL all lead to the same data.
+"""Checks for `incumbent doctor` that the nodes or Sentinels in a URL all lead to one primary.
 
-A primary and the replica that replaced it share a replication ID, so a Sentinel that missed a failover is not blamed.
+A former primary that still accepts writes shares its data and a replication ID with its successor, so only run IDs count.
 """
 
 from __future__ import annotations
@@ -17,17 +17,16 @@ from incumbent.engines.redis.settings import RedisSettings
 from incumbent.errors import Unsupported
 from incumbent.net.address import Address, show_address
 
-FIX: Final = "list only the nodes of one Redis Cluster, or the Sentinels of one primary"
+FIX: Final = "list only the nodes of one Redis Cluster, or the Sentinels of one primary, and make a former primary a replica"
 _IDENTIFY: Final = Script(
     """
 local info = redis.pcall('INFO')
-return {'- 1 0 0 0 0 0 0', type(info) == 'string' and info or '', redis.call('HGET', KEYS[1], 'uuid') or ''}
+return {'- 1 0 0 0 0 0 0', type(info) == 'string' and info or ''}
 """,
     (),
     alone=True,
 )
-_IDS: Final = re.compile(rb"^(?:run_id|master_replid2?):(\w+)", re.MULTILINE)
-_NO_ID: Final = b"0" * 40
+_RUN_ID: Final = re.compile(rb"^run_id:(\w+)", re.MULTILINE)
 
 
 async def compare_servers(settings: RedisSettings) -> list[Finding]:
@@ -41,15 +40,15 @@ async def compare_servers(settings: RedisSettings) -> list[Finding]:
 
 
 async def _identify(settings: RedisSettings) -> Signs:
-    """The IDs of the primary that has the elections, and of its data."""
+    """Return the run ID of the primary that has the elections."""
     pool = RedisPool(settings, 1)
     try:
-        _, (info, uuid) = await pool.run(_IDENTIFY, reads=True)
+        _, (info,) = await pool.run(_IDENTIFY, reads=True)
     finally:
         await pool.close()
-    signs = {uuid, *_IDS.findall(info)} - {b"", _NO_ID}
+    signs = set(_RUN_ID.findall(info))
     if not signs:
-        raise Unsupported("it has no data yet, and scripts cannot run INFO; grant +info")
+        raise Unsupported("scripts cannot run INFO; grant +info")
     return signs
 
 
