@@ -108,6 +108,7 @@ async def test_a_full_semaphore_is_explained_as_a_whole(connect):
         found = json.loads(await command("status", "semaphore/render", "--json"))["semaphore"]
         assert (found["slots"], len(found["holders"]), found["waiters"]) == (2, 2, ["web-3"])
         assert "web-3" not in await command("list")
+        assert "first waiter, which holds no slot" in await command("leader", "semaphore/render/queue")
         page = await read_page(context_of(holding), "semaphore/render/queue", (), (), None)
         assert (page.row.label, page.row.leader) == ("Waiting", None)
         paused = await command("pause", "semaphore/render")

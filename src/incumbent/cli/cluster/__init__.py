@@ -27,7 +27,11 @@ def _cluster(parser: argparse.ArgumentParser) -> None:
         "--witness", action="append", default=[], metavar="NAME", help="a node that votes but stores no data"
     )
     _cluster_verb(verbs, "status", "show the state of every node")
-    _cluster_verb(verbs, "digest", "compare the nodes' states; exits with 1 if they differ")
+    _cluster_verb(
+        verbs,
+        "digest",
+        "compare the nodes' states; exits with 1 if they differ, and with --json, `same` is null if one is unknown",
+    )
     for name, text in (
         ("add", "add an empty node as a learner"),
         ("replace", "replace a member with an empty node of the same name"),

@@ -19,6 +19,7 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
 from incumbent.leadership.operations import NAMES_SHOWN_MAX
 from incumbent.leadership.reports.explanation import StatementCode, explain
+from incumbent.leadership.reports.summary import is_semaphore_queue
 from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.leadership.state.control import drained_names
 from incumbent.leadership.state.names import host_of, is_called
@@ -108,6 +109,9 @@ async def after_action(election: Election, outcome: Outcome) -> str:
 
 async def unless_begun(election: Election) -> str:
     """A dead candidate becomes first too, and looks like the leader until its session ends."""
+
+    if is_semaphore_queue(election.name):
+        return "this is the semaphore's first waiter, which holds no slot"
 
     async def read() -> str:
         state = await _context(election).read_election(election.name, history=True)

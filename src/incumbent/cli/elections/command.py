@@ -118,7 +118,12 @@ async def _status(election: Election, said: argparse.Namespace) -> CommandOutput
     jobs = await election.operations.jobs()
     data["jobs"] = list(map(asdict, jobs))
     recipe = await recipe_status(election)
-    lines = [*leader.lines, *(one.text for one in (*problems, *details)), *_said(present.control), *who]
+    lines = [
+        *leader.lines,
+        *(one.text for one in (*problems, *details)),
+        *_said(present.control, present.candidates),
+        *who,
+    ]
     lines += [*map(job_line, jobs), *recipe.lines]
     if said.values:
         values = await read_values(election._context, election.name)  # noqa: SLF001
@@ -397,7 +402,7 @@ async def _run_on_name(cluster: Cluster, said: argparse.Namespace) -> CommandOut
         return await _as_semaphore(cluster, election.name, output) if said.verb in EXPLAINS else output
     output.data["did_you_mean"] = meant
     if said.verb in EXPLAINS:
-        return output._replace(lines=[f"no election is called {election.name}"])
+        return output._replace(lines=[f"run this command for {' or '.join(meant)}"])
     if output.data.get("code") is ResultCode.DONE:
         output.lines[0] = f"changed only {election.name}, which has no candidates"
     return output
@@ -487,15 +492,16 @@ def _control(control: Control) -> dict[str, Any]:
     return {"paused": paused, "drained": list(control.drained), "successor": successor}
 
 
-def _said(control: Control) -> list[str]:
+def _said(control: Control, candidates: Iterable[Candidate]) -> list[str]:
     paused = control.paused
+    chosen = None if control.successor is None else control.successor.candidate
     return [
         *(
             [f"paused by {paused.by or 'an operator'} {format_time(paused.at_ms)} {paused.why}".rstrip()]
             if paused
             else []
         ),
-        *([f"{control.successor.candidate} was chosen to lead next"] if control.successor else []),
+        *(f"{chosen} was chosen to lead next" for one in candidates if one.candidate == chosen),
         *([f"drained: {', '.join(drained_names(control))}"] if control.drained else []),
     ]
 
