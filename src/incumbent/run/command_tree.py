@@ -263,7 +263,7 @@ class CommandTree:
         advice = ". If it must finish, have COMMAND wait for it" if self._has_lingered else ""
         logger.log(
             logging.ERROR if self._plan.lingers else logging.WARNING,
-            "%s left process %d running, which has %g s at most to exit on SIGTERM%s",
+            "%s left process %d running, which has %g s to exit on SIGTERM while the lease lasts%s",
             self._plan.name,
             pid,
             self._stop_grace_s,
