@@ -19,9 +19,10 @@ STARTS_ELSEWHERE: Final = frozenset({"docker", "systemd-run", "tmux"})
 SCRIPT_HEAD_BYTES: Final = 256
 """How much of a script the kernel reads."""
 _INTERPRETER: Final = re.compile(
-    rb"#![ \t]*(?P<interpreter>[^ \t\n\0]+)(?=[ \t\n\0])(?:[ \t]+(?P<name>\w[\w.+-]*\r?)[ \t]*\n)?"
+    rb"#![ \t]*(?P<interpreter>[^ \t\n\0]+)"
+    rb"(?=[ \t\n\0])"  # the path is not cut off
+    rb"(?:[ \t]+(?P<name>\w[\w.+-]*\r?)[ \t]*\n)?"  # one plain argument, as in `#!/usr/bin/env python3`
 )
-"""`name` is the line's only argument if that is a plain word, as in ``#!/usr/bin/env python3``."""
 
 
 def can_isolate() -> bool:

@@ -179,12 +179,19 @@ class TreeWatchdog:
                 case TreeOrder.SIGNAL if self._command is not None:
                     send(self._command, value)
                 case TreeOrder.SIGNAL_GROUP if self._command is not None:
-                    for pid in self._processes()[:1] if self._plan.isolated else [self._command]:
-                        signal_own_group(pid, value)
+                    self._signal_own_group(self._command, value)
                 case TreeOrder.STOP if self._lives:
                     self._stop(value)
                 case TreeOrder.CLOSE:
                     self._dismissed = True
+
+    def _signal_own_group(self, command: int, number: int) -> None:
+        if not self._plan.isolated:
+            signal_own_group(command, number)
+        elif inside := children(
+            command
+        ):  # `command` is the namespace's first process, and COMMAND its oldest child
+            signal_own_group(inside[0], number)
 
     def _stop(self, grace_ns: int) -> None:
         if self._stop_ns is None:  # a second order gives no more time

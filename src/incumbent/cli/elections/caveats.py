@@ -13,9 +13,8 @@ from contextlib import suppress
 from typing import Final
 
 from incumbent.cli.elections.names import was_used
-from incumbent.cli.elections.recipes import kept_after_drain, node_names
+from incumbent.cli.elections.recipes import election_context, kept_after_drain, node_names
 from incumbent.errors import IncumbentError
-from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
 from incumbent.leadership.operations import NAMES_SHOWN_MAX
 from incumbent.leadership.reports.explanation import StatementCode, explain
@@ -52,7 +51,7 @@ async def after_pause(election: Election) -> str:
 
 async def after_resume(election: Election, outcome: Outcome) -> str:
     async def read() -> str:
-        if await was_used(_context(election).engine, election.name):
+        if await was_used(election_context(election).engine, election.name):
             return ""
         return f"{election.name} has no candidates and no history, so check its name."
 
@@ -68,7 +67,7 @@ async def before_drain(election: Election, name: str) -> str:
     async def read() -> str:
         if kept := await kept_after_drain(election, name):
             return kept
-        state = await _context(election).read_election(election.name, history=True)
+        state = await election_context(election).read_election(election.name, history=True)
         known = {one.candidate for one in state.queue}
         known.update(record.candidate for record in state.records)
         known.update(await node_names(election))
@@ -114,7 +113,7 @@ async def unless_begun(election: Election) -> str:
         return "this is the semaphore's first waiter, which holds no slot"
 
     async def read() -> str:
-        state = await _context(election).read_election(election.name, history=True)
+        state = await election_context(election).read_election(election.name, history=True)
         why = explain(state.queue, state.roster.token, state.control, state.records)
         return next((one.text for one in why if one.code is StatementCode.STARTING), "")
 
@@ -123,13 +122,9 @@ async def unless_begun(election: Election) -> str:
 
 async def _in_time(election: Election, caveat: Awaitable[str], otherwise: str = "") -> str:
     with suppress(IncumbentError, TimeoutError):
-        async with asyncio.timeout(_context(election).outage_s):
+        async with asyncio.timeout(election_context(election).outage_s):
             return await caveat
     return otherwise
-
-
-def _context(election: Election) -> ClientContext:
-    return election._context  # noqa: SLF001
 
 
 def _listed(names: Collection[str]) -> str:

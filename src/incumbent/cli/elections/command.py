@@ -391,10 +391,10 @@ async def _run_on_name(cluster: Cluster, said: argparse.Namespace) -> CommandOut
     meant = await full_names(cluster.engine, election.name, said.timeout)
     if meant:
         _warn(f"no election is called {election.name}; did you mean {' or '.join(meant)}?")
-    elif said.verb not in EXPLAINS and (
-        meant := await semaphore_parts(cluster.engine, election.name, said.timeout)
-    ):
-        _warn(f"this command needs a part of {election.name}; did you mean {' or '.join(meant)}?")
+    elif said.verb not in EXPLAINS:
+        meant = await semaphore_parts(cluster.engine, election.name, said.timeout)
+        if meant:
+            _warn(f"this command needs a part of {election.name}; did you mean {' or '.join(meant)}?")
     output = await VERBS[said.verb](election, said)
     if output.code == EXIT_UNKNOWN:
         return output
@@ -495,13 +495,14 @@ def _control(control: Control) -> dict[str, Any]:
 def _said(control: Control, candidates: Iterable[Candidate]) -> list[str]:
     paused = control.paused
     chosen = None if control.successor is None else control.successor.candidate
+    is_chosen_present = any(one.candidate == chosen for one in candidates)
     return [
         *(
             [f"paused by {paused.by or 'an operator'} {format_time(paused.at_ms)} {paused.why}".rstrip()]
             if paused
             else []
         ),
-        *(f"{chosen} was chosen to lead next" for one in candidates if one.candidate == chosen),
+        *([f"{chosen} was chosen to lead next"] if is_chosen_present else []),
         *([f"drained: {', '.join(drained_names(control))}"] if control.drained else []),
     ]
 

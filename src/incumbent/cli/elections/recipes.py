@@ -45,7 +45,7 @@ async def until_drained(election: Election, outcome: Outcome, node: str, timeout
     """Return `outcome` once the node, or every node of that host, leads no partition."""
     try:
         async with asyncio.timeout(timeout_s):
-            while (found := await read_overview(_context(election), election.name)) and any(
+            while (found := await read_overview(election_context(election), election.name)) and any(
                 is_called(one.leader, node) for one in found.sets
             ):
                 await sleep(DRAINED_POLL_S)
@@ -70,7 +70,7 @@ async def remove(election: Election, node: str, timeout_s: float) -> Outcome:
 async def _remove(election: Election, node: str) -> bool:
     from incumbent.recipes.standby.status import read_standby_status, remove_replica  # see `_standby`
 
-    context = _context(election)
+    context = election_context(election)
     if standby := await read_standby_status(context.engine, election.name):
         existed = await remove_replica(context.engine, election.name, node)
         nodes = sorted({*standby.in_sync, *standby.missing})
@@ -93,7 +93,7 @@ def _warn_of_unknown(election: Election, node: str, nodes: Iterable[str]) -> Non
 
 
 async def _partitions(election: Election) -> RecipeStatus | None:
-    found = await read_overview(_context(election), election.name)
+    found = await read_overview(election_context(election), election.name)
     if found is None:
         return None
     nodes = ", ".join(name if is_up else f"{name} (down)" for name, is_up in found.nodes.items())
@@ -109,7 +109,7 @@ async def _standby(election: Election) -> RecipeStatus | None:
     # Imported here because it loads the storage code, which other commands do not need.
     from incumbent.recipes.standby.status import read_standby_status
 
-    found = await read_standby_status(_context(election).engine, election.name)
+    found = await read_standby_status(election_context(election).engine, election.name)
     if found is None:
         return None
     lines = [f"in sync: {', '.join(found.in_sync) or 'none'}; a commit needs {found.minimum}"]
@@ -128,7 +128,7 @@ def _replicated(data: dict[str, Any], lines: list[str], blocked: str, degraded: 
 
 
 async def _slots(election: Election) -> RecipeStatus | None:
-    cell = await _context(election).engine.read_cell(election.name, SLOTS_CELL)
+    cell = await election_context(election).engine.read_cell(election.name, SLOTS_CELL)
     if cell.value is None:
         return None
     try:
@@ -147,8 +147,8 @@ async def node_names(election: Election) -> list[str]:
     from incumbent.recipes.standby.known_replicas import read_replicas  # see `_standby`
 
     if election.name.startswith("standby/"):
-        return await read_replicas(_context(election).engine, election.name)
-    overview = await read_overview(_context(election), election.name)
+        return await read_replicas(election_context(election).engine, election.name)
+    overview = await read_overview(election_context(election), election.name)
     return list(overview.nodes) if overview else []
 
 
@@ -160,14 +160,14 @@ async def kept_after_drain(election: Election, node: str) -> str:
         return f"A drain doesn't affect a membership, so {node} remains a member. Stop its process instead."
     if await _slots(election):
         return f"{node} keeps its slots, and only stops coordinating. Stop its process to move them."
-    if (await _context(election).engine.read_cell(election.name, RING_CELL)).value is not None:
+    if (await election_context(election).engine.read_cell(election.name, RING_CELL)).value is not None:
         return f"{node} keeps its keys, and only stops coordinating. Stop its process to move them."
     return ""
 
 
 async def read_queue(election: Election) -> tuple[QueueEntry, ...]:
-    return (await _context(election).read_election(election.name)).queue
+    return (await election_context(election).read_election(election.name)).queue
 
 
-def _context(election: Election) -> ClientContext:
+def election_context(election: Election) -> ClientContext:
     return election._context  # noqa: SLF001  - not public, because it exposes the engine's internals

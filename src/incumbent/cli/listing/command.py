@@ -132,11 +132,16 @@ def _row(one: ElectionSummary) -> tuple[str, ...]:
     )
 
 
+def _activity(one: ElectionSummary) -> str:
+    if not one.candidates:
+        return "idle"
+    return "waiting for a slot" if is_semaphore_queue(one.name) else "ok"
+
+
 def _state(one: ElectionSummary) -> str:
     paused = "paused, but the leader still runs jobs" if one.leader and one.jobs else "paused"
-    in_use = "waiting for a slot" if is_semaphore_queue(one.name) else "ok"
     if one.problem is None:
-        return paused if one.paused else in_use if one.candidates else "idle"
+        return paused if one.paused else _activity(one)
     is_also_paused = one.paused and one.problem.code is not StatementCode.PAUSED
     return f"{paused}; {one.problem.text}" if is_also_paused else one.problem.text
 

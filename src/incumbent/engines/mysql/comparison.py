@@ -70,7 +70,8 @@ async def _is_replica(store: MysqlStore) -> bool:
         return False
     if store.pool.server.variables.get("group_replication_group_name"):
         raise EngineUnavailable("it is not in the majority of its replication group")
-    meta, identity = MetaRecord(), ""
+    meta = MetaRecord()
+    identity = ""
     with suppress(NeverUsed):
         await store.prepare(may_create=False)
         response = await store.read([META], {})

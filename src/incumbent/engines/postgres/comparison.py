@@ -50,9 +50,10 @@ async def compare_servers(settings: PostgresSettings) -> list[Finding]:
             comparison.skip(name, "it is a standby, and its primary could not be identified")
         elif server.system not in primary_systems:
             signs[name] = {server.system}
-    active_systems = {server.system for name, server in servers.items() if signs.get(name)}
+    active_systems = {server.system for name, server in servers.items() if signs.get(name) and server.system}
     for name, server in servers.items():
-        if server.is_retired and not server.is_standby and server.system not in active_systems - {None}:
+        is_retired_primary = server.is_retired and not server.is_standby
+        if is_retired_primary and server.system not in active_systems:
             comparison.skip(name, "it is read-only, and doesn't share its origin with the writable server")
     return comparison.findings(signs, FIX)
 

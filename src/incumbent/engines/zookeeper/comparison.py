@@ -27,7 +27,8 @@ class _TrialSession:
     """An empty session, which one server opens and any server can try to continue."""
 
     def __init__(self, settings: ZooKeeperSettings, address: Address) -> None:
-        self._settings, self._address = settings, address
+        self._settings = settings
+        self._address = address
         self._grant = wire.SessionGrant(SESSION_MS, 0, wire.NOBODY)
         self._in_use = asyncio.Lock()  # a server closes the session's other connections
 
