@@ -120,7 +120,7 @@ PROGRAMS = {
         BASH + f"exec {LISTEN} signals 60", Result(0, files={"signals": "SIGUSR1\n"}), signal=signal.SIGUSR1
     ),
     "daemon": Program(
-        BASH + f"{LISTEN} signals 1.5 & {WHEN_READY}",
+        BASH + f"{LISTEN} signals 5 & {WHEN_READY}",
         Result(0),
         options=("--stop-grace", "0.7"),
         differs={

@@ -4,12 +4,22 @@ import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 
 import incumbent.blocking
 from incumbent.run.exit_limit import LEAVE_S_MAX
-from tests.run.hosts import as_a_service, candidates, environment, hosts_in, is_alive, until, until_written
+from tests.run.hosts import (
+    as_a_service,
+    candidates,
+    environment,
+    hosts_in,
+    is_alive,
+    until,
+    until_written,
+    watchdog_of,
+)
 from tests.servers.redis import redis
 
 pytestmark = pytest.mark.slow
@@ -61,9 +71,17 @@ def resign(hosts):
 LEAVES_A_DAEMON = "sleep 300 & echo $! > daemon; echo $$ > on"
 
 
+def is_asleep(pid):
+    return "(sleeping)" in Path(f"/proc/{pid}/status").read_text()
+
+
 def start_lingering(hosts, *options):
     process = start(hosts, LEAVES_A_DAEMON, "--quiet", "--stop-grace", "300", *options)
-    until(lambda: not is_alive(int(hosts.path("on").read_text())), "the script has exited")
+    script = Path("/proc", hosts.path("on").read_text().strip())
+    until(lambda: not script.exists(), "the script has been reaped")
+    # A signal that overtook the watchdog's report would count as a stop of the script.
+    until(lambda: is_asleep(watchdog_of(process.pid)), "the watchdog has reported that")
+    until(lambda: is_asleep(process.pid), "the supervisor has read the report")
     return process, int(hosts.path("daemon").read_text())
 
 
