@@ -12,7 +12,14 @@ from tests.incidents.views import HEALTH_VIEWS
 from tests.incidents.worlds import ENGINES, world_of
 from tests.servers.prometheus import program
 
-pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.linux, pytest.mark.timeout(400)]
+# A term's record has the time before its write. On a busy machine, that write can take longer than the tolerance.
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.long,
+    pytest.mark.timing,
+    pytest.mark.linux,
+    pytest.mark.timeout(400),
+]
 
 
 @pytest.fixture(scope="module", params=ENGINES)

@@ -28,6 +28,7 @@ REPORT = f"--junitxml={FOLDER}/report.xml"
 
 SIDE_BY_SIDE = "not timing and not peak"
 SERIAL = "timing or peak"
+INCIDENTS = "tests/incidents/test_incidents.py"
 SCENARIOS_IN_A_STEP = 12
 LONG_PARTS = 14
 LOOP_PARTS = 4
@@ -135,6 +136,13 @@ def long_steps():
     return in_parts("long", LONG_PARTS, command)
 
 
+def long_timing_steps():
+    """The incidents mostly wait, and only need a core each."""
+    command = pytest("--tier=all", "-m", f"({SERIAL}) and not meta")
+    yield alone("long timing", [[*command, f"--ignore={INCIDENTS}"]])
+    yield alone("long incidents", [[*command, "-n2", INCIDENTS]])
+
+
 def server_command(server, marker, report=REPORT):
     """What has not run on this server in `.ci/run` or in the long tests, or None if that is nothing."""
     files = [file for file in (*server.tests, server.beside) if file]
@@ -240,7 +248,7 @@ def release_check():
         *interop_steps(),
         *version_steps(),
         *platform_steps(),
-        alone("long timing", [pytest("--tier=all", "-m", f"({SERIAL}) and not meta")]),
+        *long_timing_steps(),
         interop_timing_step(),
         release_timing_step(),
     ]
