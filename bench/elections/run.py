@@ -154,6 +154,9 @@ def main() -> None:
     options.add_argument("--settle", type=float, default=SETTLE_S, metavar="S", help="wait for a standby (3)")
     options.add_argument("--only", default="", metavar="TEXT", help="rivals with this in their names")
     given = options.parse_args()
+    names = list(wrappers(endpoint=""))
+    if not any(given.only in name for name in names):
+        options.error(f"--only: {given.only!r} is in none of these names: {'; '.join(names)}")
     cases = measure(given.rounds, given.settle, given.only)
     show("run", cases, as_json=given.json)
 
