@@ -16,8 +16,8 @@ CHECK: Final = re.compile(r"\bcheck_\w+")
 
 
 def command(report: Path, *words: str) -> Sequence[str]:
-    """What runs tests and writes their report. `xunit1` holds what a test says of itself."""
-    return [sys.executable, "-m", "pytest", "-q", "-o", "junit_family=xunit1", f"--junitxml={report}", *words]
+    """The command that runs the tests and writes their report."""
+    return [sys.executable, "-m", "pytest", "-q", f"--junitxml={report}", *words]
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,7 +66,7 @@ def reported(tmp_path: Path) -> Path:
     report = tmp_path / "report.xml"
     assert (
         subprocess.run(
-            [*command(report), "--rootdir=.", "-p", "no:cacheprovider"],
+            [*command(report), "--rootdir=.", "-o", "junit_family=xunit1", "-p", "no:cacheprovider"],
             cwd=tmp_path,
             capture_output=True,
             check=False,
