@@ -11,7 +11,18 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from tests.servers.packages import CACHE, _apt_options, _once, _run, _update_apt, conda, debian, libraries
+from tests.servers.compiler import build_library
+from tests.servers.packages import (
+    CACHE,
+    NotAvailable,
+    _apt_options,
+    _once,
+    _run,
+    _update_apt,
+    conda,
+    debian,
+    libraries,
+)
 
 PACKAGES: Final = ("chromium", "chromium-common", "fonts-inter", "fonts-dejavu-core")
 AXE_VERSION: Final = "4.14.1"
@@ -53,6 +64,16 @@ def axe() -> Path:
     return _once(f"axe-core-{AXE_VERSION}", fetch) / "axe.min.js"
 
 
+def ignoring_network_changes(directory: Path) -> dict[str, str]:
+    """Chromium aborts its requests, also on loopback, when another test adds or removes a network interface."""
+    library = directory / "no_netlink.so"
+    try:
+        build_library(Path(__file__).with_name("no_netlink.c"), library)
+    except NotAvailable:  # without a compiler, the tests still pass on a quiet machine
+        return {}
+    return {"LD_PRELOAD": str(library)}
+
+
 @contextmanager
 def launched(directory: Path):
     """A headless browser, with the same fonts on every machine."""
@@ -63,6 +84,7 @@ def launched(directory: Path):
     # libpulse looks for its private library by an absolute path, which exists only if the machine has it too.
     paths = [libraries(tree), *map(str, tree.glob("usr/lib/*-linux-gnu*/pulseaudio"))]
     environment = {**os.environ, "LD_LIBRARY_PATH": ":".join(paths), "FONTCONFIG_FILE": str(fonts)}
+    environment |= ignoring_network_changes(directory)
     with sync_playwright() as playwright:
         program = tree / "usr/lib/chromium/chromium"
         browser = playwright.chromium.launch(executable_path=program, args=OFFLINE, env=environment)

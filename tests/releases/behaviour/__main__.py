@@ -19,6 +19,8 @@ from tests.tiers import failures, pacing, parts
 RELEASES = releases(since="0.3.0")
 PARALLEL = ("-n", "4", "--dist", "loadfile")
 API_SERVER = "tests/servers/apiserver"
+BROWSER = ("browser.py", "compiler.py", "no_netlink.c")
+"""In `tests/servers`. Today's browser isn't disturbed by the tests that run beside it."""
 PLUGINS = ("-p", "corrections", "-p", "failures", "-p", "pacing", "-p", "parts")
 NO_TESTS = 5  # pytest's exit code
 
@@ -47,6 +49,8 @@ def prepare(version, checkout, source):
     shutil.copytree(source, checkout / "src")
     # Its build is cached by the contents of this folder, and `make servers` builds only today's.
     shutil.copytree(ROOT / API_SERVER, checkout / API_SERVER, dirs_exist_ok=True)
+    for name in BROWSER:
+        shutil.copy(ROOT / "tests/servers" / name, checkout / "tests/servers")
     for plugin in (corrections, failures, pacing, parts):
         shutil.copy(plugin.__file__, checkout)
 
