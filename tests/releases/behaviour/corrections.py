@@ -183,13 +183,20 @@ WITH_A_TRANSACTION = {
     }
 }
 FENCES = {**FAILING_COMMIT, **AFTER_A_FORK, **WITH_A_TRANSACTION}
+# An example listens on a fixed port, and the tests of several releases run at the same time.
+FREE_PORT = {
+    "contrib/test_kubernetes.py": {
+        "from tests.contrib.server": "from tests.net.ports import free_port\nfrom tests.contrib.server",
+        "program.save(": 'program._replace(text=program.text.replace("8080", str(free_port()))).save(',
+    }
+}
 SET_UPS = {
-    "0.3.0": FAILING_COMMIT,
+    "0.3.0": {**FAILING_COMMIT, **FREE_PORT},
     # The sidecar's tests need an engine that doesn't notice a killed container, and `local://` now does.
-    "0.4.0": {"sidecar/conftest.py": NO_DETECTION, **FENCES},
-    "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FENCES},
-    "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FENCES},
-    "0.7.0": FENCES,
+    "0.4.0": {"sidecar/conftest.py": NO_DETECTION, **FENCES, **FREE_PORT},
+    "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FENCES, **FREE_PORT},
+    "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FENCES, **FREE_PORT},
+    "0.7.0": {**FENCES, **FREE_PORT},
 }
 """Like REWORDED, for a test that relied on an internal detail, or on a limit which no longer exists."""
 
