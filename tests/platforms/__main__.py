@@ -64,6 +64,7 @@ def run_like_macos(arguments, variables):
     environment = {**os.environ, **variables, "PYTHONPATH": str(ROOT / "tests/platforms/like_macos")}
     # These plugins import trio, which would look for a real kqueue.
     environment |= {"HYPOTHESIS_NO_PLUGINS": "1", "PYTEST_ADDOPTS": "-p no:anyio"}
+    environment.pop("INCUMBENT_TEST_PACING", None)  # it reads /proc, which the imitation hides
     return subprocess.call([sys.executable, *arguments], cwd=ROOT, env=environment)
 
 
