@@ -1,13 +1,15 @@
 """A campaign with start, stop and a flag."""
 
+import asyncio
 import time
 
 import pytest
 
 import incumbent
 from incumbent.engines import registry
-from incumbent.errors import InvalidInput, NotAllowed, Unsupported
+from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, Unsupported
 from incumbent.recipes import BackgroundCampaign, background_campaign
+from incumbent.sim.loop import simulate
 from tests.leadership import lab
 from tests.leadership.blocking.test_blocking import until
 from tests.leadership.hosts.test_application_cluster import cluster, evict, other, run
@@ -89,3 +91,29 @@ def test_a_campaign_that_was_never_started_warns_once(cluster, caplog):
 def test_a_cluster_in_place_of_an_election_is_rejected(cluster):
     with pytest.raises(InvalidInput, match=r"cluster\.election"):
         BackgroundCampaign(cluster)
+
+
+def test_a_waiter_that_is_stopped_just_as_a_read_fails_leaves_the_queue():
+    async def scenario(sim):
+        world = lab.Lab(sim)
+        engine = world.engine()
+        stops = []
+
+        async def stop_and_fail(method):
+            if method == "roster" and not stops:
+                stops.append(asyncio.create_task(waiter.stop_async()))
+                raise EngineUnavailable("dropped")
+
+        async with (
+            world.connect() as first,
+            world.connect(engine) as second,
+            first.election("e", candidate="a").campaign(),
+        ):
+            waiter = BackgroundCampaign(second.election("e", candidate="b"))
+            engine.on_request = stop_and_fail
+            waiter.start()
+            await asyncio.sleep(lab.TTL_S)
+            assert [stop.done() for stop in stops] == [True]
+            assert world.members() == ["a"]
+
+    simulate(scenario, seed=0)

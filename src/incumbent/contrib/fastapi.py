@@ -234,7 +234,8 @@ def _lifespan(
         task = LifespanTask(functools.partial(campaign, started), f"incumbent-lifespan-{election}")
         try:
             with suppress(TimeoutError):
-                await asyncio.wait_for(started, STARTUP_WAIT_S)
+                async with asyncio.timeout(STARTUP_WAIT_S):
+                    await started
             yield
         finally:
             await task.stop()

@@ -146,7 +146,8 @@ class SharedReader:
             until_s = monotonic() + ANNOUNCED_LIST_S
             while self.announced and self._tracked and not self._list_now.is_set() and monotonic() < until_s:
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(self._list_now.wait(), POLL_S)
+                    async with asyncio.timeout(POLL_S):
+                        await self._list_now.wait()
 
     async def _list_once(self, engine: Engine) -> float:
         """Read new groups and drop vanished ones. Returns the time spent waiting for the listing itself."""

@@ -12,6 +12,7 @@ from typing import Final, TypeAlias, TypeVar
 
 from incumbent.engines.examination import Finding, Severity
 from incumbent.errors import IncumbentError
+from incumbent.system.tasks import gather
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 """For each step of a comparison, whatever the URL's timeout is. All servers take a step at the same time."""
@@ -39,7 +40,7 @@ class ServerComparison:
             except (IncumbentError, OSError) as error:
                 self.skip(name, str(error))
 
-        await asyncio.gather(*map(ask_one, names))
+        await gather(*map(ask_one, names))
         return dict(sorted(results.items()))
 
     def skip(self, name: str, reason: str) -> None:

@@ -80,7 +80,8 @@ class Guests:
                     break
                 self._changed.clear()
                 try:
-                    await asyncio.wait_for(self._changed.wait(), limit_s)
+                    async with asyncio.timeout(limit_s):
+                        await self._changed.wait()
                 except TimeoutError:
                     idle_s += limit_s
         return bool(self.tasks)

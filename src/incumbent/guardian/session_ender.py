@@ -48,6 +48,7 @@ from incumbent.net.framing import FrameReader
 from incumbent.system.backoff import Backoff
 from incumbent.system.helper_link import ByteChannel
 from incumbent.system.process_watch import PidfdWatch, ProcessWatch, watch_process
+from incumbent.system.tasks import gather
 from incumbent.system.unmocked import sleep
 
 HELLO_TIMEOUT_S: Final = 10.0
@@ -138,11 +139,11 @@ class SessionEnder:
 
     async def end_all(self) -> bool:
         """End all sessions of the dead process, each after its release delay. Returns whether all have ended."""
-        return all(await asyncio.gather(*map(self._end, self._watched.values())))
+        return all(await gather(*map(self._end, self._watched.values())))
 
     async def drop_all(self) -> None:
         """Close all connections without ending a session."""
-        await asyncio.gather(*(watched.drop() for watched in self._watched.values()))
+        await gather(*(watched.drop() for watched in self._watched.values()))
 
     def _watch(self, watch: WatchSession) -> None:
         # importing an engine of another package may raise anything

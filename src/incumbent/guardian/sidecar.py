@@ -41,6 +41,7 @@ from incumbent.system.capabilities import why_no_resume
 from incumbent.system.clock import boot_id
 from incumbent.system.linux import fcntl, os
 from incumbent.system.mounts import refuse_network_file_system
+from incumbent.system.tasks import gather
 from incumbent.system.threads import DaemonExecutor
 from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
@@ -216,7 +217,7 @@ class Sidecar:
         ending = asyncio.current_task()
         assert ending is not None
         self._endings.add(ending)
-        await asyncio.gather(*holder.sessions.values())
+        await gather(*holder.sessions.values())
         _remove_if_abandoned(path)
 
     async def _guard(self, holder: _Holder, scheme: str, session: SavedSession) -> None:

@@ -6,7 +6,6 @@ do not read it; the `Outcome` says if one of them is in the way.
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Callable
 from contextlib import suppress
@@ -52,6 +51,7 @@ from incumbent.leadership.state.queue import QueueEntry, obstacle, possible_hold
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.support.free_locks import WATCHED_AFTER_S
 from incumbent.leadership.watch import wait_until
+from incumbent.system.tasks import gather
 
 OBEY_S: Final = 10.0
 """How long an operation waits for the leader to obey, beyond the time that the leader itself was given."""
@@ -110,9 +110,7 @@ class Operations:
         return jobs_of(state.roster, as_told(state.records, now_ms), runs, now_ms)
 
     async def _read_runs(self) -> dict[str, bytes]:
-        cells = await asyncio.gather(
-            *(self._context.engine.read_cell(self.election, cell) for cell in RUN_CELLS)
-        )
+        cells = await gather(*(self._context.engine.read_cell(self.election, cell) for cell in RUN_CELLS))
         return {
             name: cell.value for name, cell in zip(RUN_CELLS, cells, strict=True) if cell.value is not None
         }

@@ -24,6 +24,7 @@ from incumbent.leadership.pruning import SLOTS_CELL, PruneOptions, prune_one
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system.fork import OwningProcess
 from incumbent.system.recent import Recent
+from incumbent.system.tasks import gather
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -108,7 +109,7 @@ class IdleSemaphores:
     async def _remove_oldest(self, engine: Engine) -> None:
         while (excess := len(self._idle) - KEPT_MAX) > 0:
             batch = list(islice(self._idle, min(excess, BATCH_MAX)))
-            if not all(await asyncio.gather(*(self._remove(engine, queue) for queue in batch))):
+            if not all(await gather(*(self._remove(engine, queue) for queue in batch))):
                 return  # the next use of a semaphore tries again
 
     async def _remove(self, engine: Engine, queue: str) -> bool:

@@ -52,6 +52,7 @@ from incumbent.recipes.idle_semaphores import AgreedSize, KnownSemaphore, idle_s
 from incumbent.recipes.lockable import AssignableProperty, Lockable
 from incumbent.recipes.slot_search import SlotSearch, TakenSlot
 from incumbent.system.backoff import Backoff
+from incumbent.system.tasks import gather
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -212,7 +213,7 @@ class SlotElections:
         return enter_timed(self, wait)
 
     async def holders(self) -> tuple[Sighting, ...]:
-        return tuple(await asyncio.gather(*(slot.leader() for slot in self._all_slots())))
+        return tuple(await gather(*(slot.leader() for slot in self._all_slots())))
 
     async def try_once(self, held: AsyncExitStack) -> Slot | None:
         """Take a slot that no waiting process needs. This bypasses the queue, where others may only be passing through."""
@@ -371,6 +372,7 @@ class SlotElections:
         queue_lock = self.context.queue_lock(self.queue)
         while queue_lock.is_next and queue_lock.blocks_others():
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._search.wait_for_free(self._search.numbers), CLAIM_AGAIN_S)
+                async with asyncio.timeout(CLAIM_AGAIN_S):
+                    await self._search.wait_for_free(self._search.numbers)
                 return True
         return await self._search.has_free()

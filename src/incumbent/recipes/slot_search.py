@@ -30,6 +30,7 @@ from incumbent.leadership.support.queue_lock import QueueLock
 from incumbent.leadership.term import Term
 from incumbent.leadership.watch import GroupWatch
 from incumbent.system.backoff import Backoff
+from incumbent.system.tasks import gather
 
 T = TypeVar("T")
 
@@ -251,7 +252,7 @@ class SlotSearch:
         groups = [self.contender(number).name for number in numbers]
 
         async def read() -> list[Roster]:
-            return await asyncio.gather(*map(context.engine.roster, groups))
+            return await gather(*map(context.engine.roster, groups))
 
         rosters = await self.ask(read)
         for group, roster in zip(groups, rosters, strict=True):

@@ -141,7 +141,8 @@ class _Running:
             pause_s = restarts.pause_s(loop.time() - began_s) or PAUSE_S_MAX
             logger.warning("%s: exited with code %d; restarting it in %g s", name, code, pause_s)
             with suppress(TimeoutError):
-                await asyncio.wait_for(self.stopping.wait(), pause_s)
+                async with asyncio.timeout(pause_s):
+                    await self.stopping.wait()
         return code
 
     async def _supervise(self) -> int:

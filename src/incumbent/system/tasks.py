@@ -1,17 +1,19 @@
-"""Starts tasks in the same way on every event loop."""
+"""Starts and awaits tasks in the same way on every event loop."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Coroutine, Sequence
 from contextvars import Context, copy_context
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 from incumbent.errors import Unsupported
 from incumbent.system.unmocked import sleep
 
 T = TypeVar("T")
+U = TypeVar("U")
+V = TypeVar("V")
 
 
 def current_task() -> asyncio.Task[Any] | None:
@@ -43,6 +45,28 @@ def start_task(
     task = inherited.run(loop.create_task, _after_yielding(work), name=name)
     task.add_done_callback(lambda _: work.close(), context=context)  # it may be cancelled before it begins
     return task
+
+
+@overload
+async def gather(first: Awaitable[T], second: Awaitable[U], /) -> tuple[T, U]: ...
+@overload
+async def gather(first: Awaitable[T], second: Awaitable[U], third: Awaitable[V], /) -> tuple[T, U, V]: ...
+@overload
+async def gather(*works: Awaitable[T]) -> list[T]: ...
+async def gather(*works: Awaitable[Any]) -> Sequence[Any]:
+    """Like `asyncio.gather`, which drops its caller's cancellation if one of the tasks fails at the same moment.
+
+    A caller that retries after such an error would never stop.
+    """
+    task = asyncio.current_task()
+    assert task is not None
+    requests_before = task.cancelling()
+    try:
+        return await asyncio.gather(*works)
+    except Exception as error:
+        if task.cancelling() > requests_before:
+            raise asyncio.CancelledError from error
+        raise
 
 
 def background_context() -> Context:

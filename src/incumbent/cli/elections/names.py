@@ -12,6 +12,7 @@ from incumbent.errors import IncumbentError
 from incumbent.leadership.pruning import SHARDS_CELL
 from incumbent.leadership.reports.summary import KIND_BY_PREFIX
 from incumbent.leadership.state.history import HISTORY_CELL
+from incumbent.system.tasks import gather
 
 SEARCH_S_MAX: Final = 2.0
 """The search only produces a hint, so it must not delay the command for long."""
@@ -24,7 +25,7 @@ async def full_names(engine: Engine, name: str, timeout_s: float) -> list[str]:
         async with asyncio.timeout(min(timeout_s, SEARCH_S_MAX)):
             if not await was_used(engine, name):
                 names = [prefix + name for prefix in KIND_BY_PREFIX]
-                exist = await asyncio.gather(*(_exists(engine, one) for one in names))
+                exist = await gather(*(_exists(engine, one) for one in names))
                 return [one for one, exists in zip(names, exist, strict=True) if exists]
     return []
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
@@ -13,6 +12,7 @@ from incumbent.leadership.reports.listing import answered, read_summary
 from incumbent.leadership.reports.summary import ElectionSummary
 from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.leadership.state.history import HISTORY_CELL
+from incumbent.system.tasks import gather
 
 WAITERS_NAMED_MAX: Final = 10
 
@@ -68,9 +68,7 @@ async def read_size(engine: Engine, name: str) -> int | None:
 async def read_semaphore(engine: Engine, name: str, size: int, now_ms: int) -> SemaphoreStatus:
     parts = [f"{name}/{part}" for part in ("queue", *range(size))]
     cells = (CONTROL_CELL, HISTORY_CELL)
-    queue, *slots = await answered(
-        asyncio.gather(*(read_summary(engine, one, now_ms, cells) for one in parts))
-    )
+    queue, *slots = await answered(gather(*(read_summary(engine, one, now_ms, cells) for one in parts)))
     return SemaphoreStatus(name, queue, slots, now_ms)
 
 

@@ -5,7 +5,6 @@ A faulty etcd answers some questions only, and an ordinary user may not ask all.
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 from collections.abc import Awaitable, Iterator
 from contextlib import suppress
@@ -25,6 +24,7 @@ from incumbent.engines.examination import Examination, Finding, Severity, plain_
 from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown, Overloaded, Unsupported
 from incumbent.kv.api import Range, Txn
 from incumbent.net.address import Address, show_address
+from incumbent.system.tasks import gather
 
 TTL_STEP_S: Final = 1.0
 CLOCK: Final = (
@@ -42,7 +42,7 @@ async def examine(url: str) -> Examination:
     settings, layout, timeout_s = parse(url)
     gateway = Gateway(settings, EtcdHistory(), layout.root)
     try:
-        said = await asyncio.gather(*(gateway.version_at(each, timeout_s) for each in settings.endpoints))
+        said = await gather(*(gateway.version_at(each, timeout_s) for each in settings.endpoints))
         versions = {
             endpoint: version for endpoint, version in zip(settings.endpoints, said, strict=True) if version
         }
@@ -50,7 +50,7 @@ async def examine(url: str) -> Examination:
         if oldest < GATEWAY_SINCE:
             return _examination(versions, None, 0, [*findings_of(oldest, alone=False)])
         await _reach(gateway, timeout_s, alive=bool(versions))
-        status, members, alarms, (least_s, refused), trouble, logins = await asyncio.gather(
+        questions: tuple[Awaitable[Any], ...] = (
             _told(gateway.read(STATUS, {}, timeout_s=timeout_s, linearizable=False)),
             _told(
                 gateway.read(
@@ -65,6 +65,7 @@ async def examine(url: str) -> Examination:
             _trouble(gateway, layout, timeout_s),
             _told(_asks_for_logins(settings, timeout_s)),
         )
+        status, members, alarms, (least_s, refused), trouble, logins = await gather(*questions)
         listed = None if members is None else members.get("members", [])
         voters = [member for member in listed or [] if not member.get("isLearner")]
         findings = [

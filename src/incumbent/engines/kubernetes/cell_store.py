@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import secrets
 from collections.abc import Sequence
@@ -26,6 +25,7 @@ from incumbent.engines.kubernetes.leases import (
     version_of,
 )
 from incumbent.errors import IncumbentError, NotFirst, OutcomeUnknown
+from incumbent.system.tasks import gather
 
 SWEEP_EVERY: Final = 64
 """Writes of large values between two searches for pieces that a dead writer left."""
@@ -62,7 +62,7 @@ class CellStore:
         """Read a cell of that election."""
         entry = cells.read_table(election).get(cells.key_of(name), cells.ABSENT)
         # A missing piece was replaced in the meantime. NotThere makes the caller read everything again.
-        return cells.cell_of(entry, await asyncio.gather(*(leases.get(piece) for piece in entry.pieces)))
+        return cells.cell_of(entry, await gather(*(leases.get(piece) for piece in entry.pieces)))
 
     async def write(self, leases: Leases, step: CellWriteStep) -> tuple[Cell, ...]:
         """One attempt. Raises NotFirst, VersionConflict, Overloaded, Conflict, OutcomeUnknown."""
@@ -79,7 +79,7 @@ class CellStore:
         _check_guard(election, step.claimed)
         prepared = cells.prepare(election, step.group, step.writes, step.tag, _attempt())
         try:
-            await asyncio.gather(*(leases.create(piece) for piece in prepared.pieces))
+            await gather(*(leases.create(piece) for piece in prepared.pieces))
             stored = await leases.update(prepared.election)
         except OutcomeUnknown:
             if step.based_on is None:

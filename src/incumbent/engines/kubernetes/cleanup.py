@@ -38,6 +38,7 @@ from incumbent.engines.kubernetes.leases import (
 )
 from incumbent.engines.kubernetes.observed import Observed
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
+from incumbent.system.tasks import gather
 from incumbent.text import get_logger
 
 DELETIONS_AT_ONCE: Final = 8
@@ -155,7 +156,7 @@ class LeaseSweeper:
 
     async def _sweep(self) -> None:
         while batch := self._informer.take_unused(DELETIONS_AT_ONCE):
-            for error in await asyncio.gather(*map(self._delete, batch)):
+            for error in await gather(*map(self._delete, batch)):
                 if error is not None:
                     logger.warning("could not delete the Leases of unused names: %s", error)
                     self._paused_until_s = time.monotonic() + PAUSE_AFTER_FAILURE_S

@@ -18,7 +18,6 @@ An etcd without space accepts deletions only. Then steps 1 and 2 are left out. G
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Final
@@ -49,6 +48,7 @@ from incumbent.engines.kubernetes.leases import (
 from incumbent.engines.kubernetes.observed import Observed
 from incumbent.engines.kubernetes.refusals import StoreFull
 from incumbent.errors import OutcomeUnknown
+from incumbent.system.tasks import gather
 
 AT_ONCE_MAX: Final = 32
 """Simultaneous requests for the Leases of one session."""
@@ -128,7 +128,7 @@ async def _pages(leases: Leases, session: Lease, kind: str) -> AsyncIterator[Seq
 
 async def for_each(found: Sequence[Lease], act: Callable[[Lease], Awaitable[object]]) -> None:
     for start in range(0, len(found), AT_ONCE_MAX):
-        await asyncio.gather(*map(act, found[start : start + AT_ONCE_MAX]))
+        await gather(*map(act, found[start : start + AT_ONCE_MAX]))
 
 
 async def finish_member(leases: Leases, member: Lease) -> None:

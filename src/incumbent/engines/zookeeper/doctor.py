@@ -19,6 +19,7 @@ from incumbent.engines.zookeeper.session_connection import attach, dial
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings, parse
 from incumbent.errors import EngineUnavailable, SessionGone, Unsupported
 from incumbent.net.address import Address
+from incumbent.system.tasks import gather
 
 T = TypeVar("T")
 
@@ -61,7 +62,7 @@ class ServerReport:
 async def examine(url: str) -> Examination:
     """Raises InvalidInput, EngineUnavailable when no server with a quorum behind it answers."""
     settings = parse(url)
-    told = await asyncio.gather(*(_ask(settings, address) for address in settings.hosts))
+    told = await gather(*(_ask(settings, address) for address in settings.hosts))
     granted = [one.granted_ms for one in told if one.granted_ms is not None]
     if not granted:
         raise EngineUnavailable("; ".join(finding.words for finding in _about_servers(told)))

@@ -61,7 +61,8 @@ class SharedCampaign:
         except asyncio.CancelledError:
             if self._run is not None:
                 with suppress(TimeoutError, EngineUnavailable):
-                    await asyncio.wait_for(self._portal.call_async(self._run.wait_gone()), LEAVE_S_MAX)
+                    async with asyncio.timeout(LEAVE_S_MAX):
+                        await self._portal.call_async(self._run.wait_gone())
             raise
         return self._term
 

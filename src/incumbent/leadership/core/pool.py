@@ -18,6 +18,7 @@ from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, after_known_wait, log, until_answered
 from incumbent.system.backoff import Backoff
+from incumbent.system.tasks import gather
 
 TTLS_MAX: Final = 16
 """Different TTLs in one cluster object. Each has sessions of its own."""
@@ -26,8 +27,7 @@ UNUSED_S_MAX: Final = 30.0
 UNUSED_CHECKS: Final = 6
 RESET_PAUSE_S_MIN: Final = 0.25
 RESET_PAUSE_S_MAX: Final = 10.0
-"""A restored engine refuses sessions until an operator has raised its incarnation. Between two sessions that end for this reason
-there is a pause, which doubles each time."""
+"""The pause between sessions that a restored engine rejects until its incarnation is raised. It doubles each time."""
 
 
 class DeathWatch(Protocol):
@@ -175,7 +175,7 @@ class SessionPool:
                 keepalive.end(Reason.CLOSED)
                 ending.cancel()
                 endings.append(self._tasks.spawn(self._end(keepalive), "incumbent-end-session"))
-        await asyncio.gather(*endings)  # together, because each can take `outage_s` during an outage
+        await gather(*endings)  # together, because each can take `outage_s` during an outage
         return is_renewing
 
     async def wait_for_work(self) -> None:

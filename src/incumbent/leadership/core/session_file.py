@@ -46,6 +46,7 @@ from incumbent.system.linux import os
 from incumbent.system.machine_id import machine_id
 from incumbent.system.mounts import kind_of, may_be_shared
 from incumbent.system.process_lock import ProcessLock, holder_of
+from incumbent.system.tasks import gather
 from incumbent.system.unmocked import sleep
 
 LOOK_EVERY_S: Final = 0.02
@@ -100,7 +101,7 @@ class SessionFile:
 
     async def end_former(self, engine: Engine, environment: Environment) -> None:
         """End the former processes' sessions, each after its release delay counted from the proof. Never raises."""
-        await asyncio.gather(*(self._end(held, engine, environment) for held in self._former.values()))
+        await gather(*(self._end(held, engine, environment) for held in self._former.values()))
 
     def close(self) -> None:
         """Release the lock. A session that is still in the file has a body that still runs; it is left to its TTL."""

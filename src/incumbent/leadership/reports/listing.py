@@ -11,7 +11,7 @@ from incumbent.engines.api import Engine, ListingEngine, StoredGroup
 from incumbent.engines.inputs import check_name
 from incumbent.errors import NotAllowed, OutcomeUnknown, Unsupported
 from incumbent.leadership.reports.summary import KIND_BY_CELL, SUMMARY_CELLS, ElectionSummary, summary_of
-from incumbent.system.tasks import start_task
+from incumbent.system.tasks import gather, start_task
 
 T = TypeVar("T")
 
@@ -103,7 +103,7 @@ async def for_each_group(
 
     workers = [start_task(work()) for _ in range(min(READERS_MAX, len(groups)))]
     try:
-        await asyncio.gather(*workers)
+        await gather(*workers)
     finally:
         for worker in workers:
             worker.cancel()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
@@ -14,6 +13,7 @@ from incumbent.leadership.state.cells import change_cell
 from incumbent.leadership.state.control import CONTROL_CELL, Control
 from incumbent.leadership.state.history import HISTORY_CELL, Record
 from incumbent.leadership.state.queue import QueueEntry, queue_of
+from incumbent.system.tasks import gather
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,11 +45,9 @@ async def read_election(engine: Engine, election: str, *, history: bool = False)
     """Read the parts side by side. Each is at least as new as every change that was confirmed before this call; one may be newer
     than another."""
     if not history:
-        roster, control = await asyncio.gather(
-            engine.roster(election), engine.read_cell(election, CONTROL_CELL)
-        )
+        roster, control = await gather(engine.roster(election), engine.read_cell(election, CONTROL_CELL))
         return ElectionState(roster, controls.read(control))
-    roster, control, records = await asyncio.gather(
+    roster, control, records = await gather(
         engine.roster(election),
         engine.read_cell(election, CONTROL_CELL),
         engine.read_cell(election, HISTORY_CELL),

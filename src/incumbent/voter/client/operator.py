@@ -25,6 +25,7 @@ from incumbent.ids import DiskId, NodeId, make_node_id, name_of
 from incumbent.net.address import Address
 from incumbent.net.dialing import first_to_respond
 from incumbent.net.tls import Tls
+from incumbent.system.tasks import gather
 from incumbent.system.unmocked import sleep
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.voter.transport.frames import Bye, Frame, Hello, Refuse
@@ -169,7 +170,7 @@ class Operator:
                 return str(error)
 
         names_in_order = sorted(names)
-        reports = await asyncio.gather(*map(one, names_in_order))
+        reports = await gather(*map(one, names_in_order))
         return dict(zip(names_in_order, reports, strict=True))
 
     async def digests(self) -> dict[str, NodeReport | str]:
@@ -187,7 +188,7 @@ class Operator:
                 return str(error)
 
         reports = await self.everyone()
-        taken = await asyncio.gather(*(one(name, report) for name, report in reports.items()))
+        taken = await gather(*(one(name, report) for name, report in reports.items()))
         return dict(zip(reports, taken, strict=True))
 
     async def _anyone(self) -> NodeReport:
@@ -322,7 +323,7 @@ class Operator:
         """Wait until each of these nodes knows a leader. Returns the names of those that don't at the deadline."""
         waiting = sorted(nodes)
         while True:
-            has_leader = await asyncio.gather(*(self._knows_leader(nodes[name]) for name in waiting))
+            has_leader = await gather(*(self._knows_leader(nodes[name]) for name in waiting))
             waiting = [name for name, knows in zip(waiting, has_leader, strict=True) if not knows]
             if not waiting or asyncio.get_running_loop().time() >= self.deadline:
                 return waiting

@@ -30,7 +30,7 @@ from incumbent.net.tls import Tls, accept, dial
 from incumbent.system import readiness
 from incumbent.system.backoff import Backoff
 from incumbent.system.open_files import descriptors_max
-from incumbent.system.tasks import start_task
+from incumbent.system.tasks import gather, start_task
 from incumbent.system.unmocked import sleep
 from incumbent.voter.transport.certificates import examine_certificate
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
@@ -182,7 +182,7 @@ class Network:
         ending = list(self._connections)
         for connection in ending:
             connection.bye()
-        await asyncio.gather(*(connection.closed.wait() for connection in ending))
+        await gather(*(connection.closed.wait() for connection in ending))
 
     def abort(self) -> None:
         """Close every connection at once and without Bye, as if this process had died."""
