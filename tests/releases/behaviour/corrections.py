@@ -151,6 +151,8 @@ RACES = {
     # A busy machine needs more than 50 ms to fill the second slot.
     "0.3.0": {
         "recipes/test_recipes_on_voters.py": {"name, 0.05)": "name, 0.5)"},
+        # A Ctrl-Z during dash's vfork stops only the child.
+        "run/test_terminal.py": {"a-job; sleep 300": "a-job; exec sleep 300"},
         **RACES_IN_BOTH,
         **IN_THE_QUEUE,
     },
