@@ -222,3 +222,11 @@ def test_restarting_one_of_three_nodes_changes_only_its_own_slots(how):
         changed = Counter(was.node for was, now in zip(before.owners, view.owners, strict=True) if was != now)
         assert changed == {f"1{name}": owners(before)[f"1{name}"]}
         assert owners(view)[f"2{name}"] == changed[f"1{name}"]
+
+
+def test_a_ring_without_nodes_needs_one_view_and_no_further_writes():
+    empty = plan(settled(SlotView(), nodes_of("a")), {}, {}, 0)
+    assert owners(empty) == {"": SLOTS}
+    assert plan(empty, {}, {}, 0) is None
+    again = plan(empty, nodes_of("b"), {}, 0)
+    assert set(again.owners) == {SlotOwner("b", again.version)}

@@ -133,7 +133,8 @@ def plan(
             node = one.next if one.next in nodes else receiver()
             if node != one.next:
                 has[node] += 1
-            owners[slot] = SlotOwner(node, version)
+            if node != one.node:  # a slot that stays without an owner needs no new view
+                owners[slot] = SlotOwner(node, version)
         elif one.next and one.next not in nodes:
             has[one.node] += 1
             owners[slot] = SlotOwner(one.node, version)  # it may have stopped: it begins anew
