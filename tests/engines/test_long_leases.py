@@ -68,6 +68,7 @@ def url(request, tmp_path_factory):
             yield url
 
 
+@pytest.mark.long
 def test_a_holder_that_is_busy_in_steps_from_its_first_line_keeps_its_lock(url):
     async_s, blocking_s = GIL_STEPS_S.get(url.partition(":")[0], ("1", "1"))
     steps_s = {"async": "1", "blocking": "1", "async-gil": async_s, "blocking-gil": blocking_s}

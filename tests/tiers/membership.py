@@ -225,6 +225,8 @@ DEFERRED = (
     # These check scale.
     "contrib/test_celery_schedules.py::test_thousand_tasks_due_together_are_all_sent",
     "dashboard/test_browser.py::test_the_benchmark_runs",
+    "engines/test_fleets.py",
+    "engines/test_idle.py",
     "leadership/campaign/test_many.py::test_many_",
     "releases/test_stored_engines.py::test_disk_over_the_limit_",
     "sim/test_fast.py::test_a_hundred_and_one_voters_elect_and_commit",
