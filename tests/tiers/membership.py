@@ -226,12 +226,13 @@ DEFERRED = (
     "contrib/test_celery_schedules.py::test_thousand_tasks_due_together_are_all_sent",
     "dashboard/test_browser.py::test_the_benchmark_runs",
     "engines/test_fleets.py",
-    "engines/test_idle.py",
     "leadership/campaign/test_many.py::test_many_",
     "releases/test_stored_engines.py::test_disk_over_the_limit_",
     "sim/test_fast.py::test_a_hundred_and_one_voters_elect_and_commit",
     "voter/test_crowds.py",
     "voter/test_remote.py::test_ten_thousand_connections_disturb_nobody",
+    # These wait for an idle client to disconnect.
+    "engines/test_idle.py",
     # It mostly waits, and tests the server's clock more than our code.
     "engines/zookeeper/test_processes.py::test_steps_of_the_servers_wall_clock",
     # Its API server takes minutes to build.
