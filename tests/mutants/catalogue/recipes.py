@@ -480,6 +480,13 @@ RECIPES: Final[tuple[Mutant, ...]] = (
         (suite("tests/recipes/test_slots.py"),),
     ),
     Mutant(
+        "a slot that stays without an owner gets a new epoch",
+        "recipes/cache_ring/slots.py",
+        "if node != one.node:",
+        "if True:",
+        (suite("tests/recipes/test_slots.py"),),
+    ),
+    Mutant(
         "a node of a cache serves after its lease",
         "recipes/lasting_member.py",
         "keepalive.lease.deadline_ns:",

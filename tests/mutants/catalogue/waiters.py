@@ -124,4 +124,11 @@ WAITERS = (
         "",
         f"{ON_REDIS}users_with_and_without_bells_wake_each_other",
     ),
+    mutant(
+        "a failed read hides the cancellation of a waiter",
+        "system/tasks",
+        "task.cancelling() > requests_before",
+        "False",
+        "tests/recipes/test_background_campaign.py::test_a_waiter_that_is_stopped_just_as_a_read_fails_leaves_the_queue",
+    ),
 )
