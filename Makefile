@@ -110,7 +110,7 @@ test-engine: setup  ## run all tests of one engine, with its versions and mutant
 	$(BIN)/python -m tests.tiers --engine="$(ENGINE)" $(ARGS)
 
 test-slow: ci-servers  ## run the tests of .ci/run that can share the machine
-	$(PYTEST) --tier=ci -m "not timing" $(PARALLEL) --junitxml=$(REPORTS)/slow.xml
+	$(PYTEST) --tier=ci -m "not timing" -n 5 --dist loadfile --junitxml=$(REPORTS)/slow.xml
 
 test-timing: ci-servers  ## run the tests of .ci/run that need an unloaded machine
 	$(PYTEST) --tier=ci -m timing --junitxml=$(REPORTS)/timing.xml
