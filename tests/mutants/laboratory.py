@@ -30,6 +30,7 @@ COPIED: Final = (
     "Makefile",
 )
 COMMAND_TIMEOUT_S: Final = 300.0
+OUTPUT_CHARS_MAX: Final = 2_000
 RED: Final = 1
 """The exit code of a laboratory, and of pytest, that ran and found something; others mean that it could not run."""
 
@@ -123,9 +124,9 @@ def run(killer: Killer, home: Path) -> tuple[Fate, Finding]:
         )
     except subprocess.TimeoutExpired:
         return Fate.NOT_RUN, Finding(f"{words}: no end after {COMMAND_TIMEOUT_S:.0f} s")
-    if done.returncode == RED:
-        return Fate.KILLED, killer.finding(done.stdout)
+    if done.returncode == RED and (finding := killer.finding(done.stdout)):
+        return Fate.KILLED, finding
     if done.returncode != 0:
-        output = (done.stdout + done.stderr)[-300:]
+        output = (done.stdout + done.stderr)[-OUTPUT_CHARS_MAX:]
         return Fate.NOT_RUN, Finding(f"{words}: exit code {done.returncode}: {output}")
     return Fate.SURVIVED, Finding("-", killer.budget if isinstance(killer, Seeds) else 0)

@@ -102,9 +102,10 @@ class Suite:
         repeatable = ("--hypothesis-seed=0", "-W", "ignore:The --hypothesis-seed")
         return ("pytest", "-q", "-x", "-p", "no:cacheprovider", *repeatable, *self.ids)
 
-    def finding(self, output: str) -> Finding:
+    def finding(self, output: str) -> Finding | None:
+        """The test that failed. There is none if pytest itself crashed, which has the same exit code."""
         failed = re.search(r"^(?:FAILED|ERROR) (\S+)", output, flags=re.MULTILINE)
-        return Finding(failed[1].rsplit("/", 1)[-1] if failed else "a test")
+        return Finding(failed[1].rsplit("/", 1)[-1]) if failed else None
 
 
 Killer: TypeAlias = Seeds | Stories | Explorer | Suite

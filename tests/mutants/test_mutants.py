@@ -123,6 +123,16 @@ def test_a_killer_that_cannot_run_kills_nobody(tree: Path) -> None:
 
 
 @pytest.mark.slow
+def test_a_crash_of_pytest_after_passed_tests_kills_no_mutant_and_is_shown(tree, tmp_path):
+    (tmp_path / "conftest.py").write_text("def pytest_unconfigure():\n    raise OSError('no cleanup')\n")
+    (tmp_path / "test_green.py").write_text("def test_green():\n    pass\n")
+    fate, finding = run(suite(str(tmp_path / "test_green.py")), tree)
+    assert fate is Fate.NOT_RUN
+    assert f"exit code {RED}" in finding.what
+    assert "OSError: no cleanup" in finding.what
+
+
+@pytest.mark.slow
 def test_a_killer_that_is_red_without_a_mutant_kills_nobody(tree: Path, tmp_path: Path) -> None:
     (tmp_path / "tree").mkdir()
     always_red = tmp_path / "tree" / "test_always_red.py"
