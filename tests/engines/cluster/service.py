@@ -6,22 +6,17 @@ import asyncio
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import replace
 from itertools import count
 from pathlib import Path
 
-from incumbent.consensus.api import Timing
 from incumbent.engines.api import Engine
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.engines.cluster.voter_link import VoterLink
 from incumbent.errors import WatchLost
 from incumbent.ids import DEFAULT_PROTOCOL, Revision
-from incumbent.voter.config import VoterConfig
 from incumbent.voter.voter import Voter
-from tests.voter.cluster import CLUSTER, Cluster
+from tests.voter.cluster import CLUSTER, STEADY, Cluster
 
-MS = 1_000_000
-TIMING = Timing(heartbeat_ns=40 * MS, election_timeout_min_ns=250 * MS, election_timeout_max_ns=500 * MS)
 NAMES = ("a", "b", "c")
 
 
@@ -61,13 +56,6 @@ class SharedLink(VoterLink):
         await super().close()
 
 
-class SteadyCluster(Cluster):
-    """Its elections are slow enough that a busy machine changes no leader: a new one gives every lease a full TTL."""
-
-    def config(self, name: str) -> VoterConfig:
-        return replace(super().config(name), timing=TIMING)
-
-
 class ClusterService:
     ttl_s = 0.4
     ttl_long_s = 600.0
@@ -102,8 +90,9 @@ class ClusterService:
 
 
 @asynccontextmanager
-async def steady_cluster(path: Path, protocol: str = DEFAULT_PROTOCOL) -> AsyncIterator[SteadyCluster]:
-    cluster = SteadyCluster(path, *NAMES, protocol=protocol)
+async def steady_cluster(path: Path, protocol: str = DEFAULT_PROTOCOL) -> AsyncIterator[Cluster]:
+    """A busy machine doesn't change its leader, which would extend every lease and leave a write's outcome unknown."""
+    cluster = Cluster(path, *NAMES, timing=STEADY, protocol=protocol)
     try:
         await cluster.start()
         await cluster.leader()

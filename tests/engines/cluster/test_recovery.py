@@ -22,9 +22,8 @@ from incumbent.net.address import show_address
 from incumbent.storage.identity import open_identity
 from incumbent.storage.log import RaftLog
 from tests.cli.operating import command, follow, new_token
-from tests.engines.cluster.service import TIMING
 from tests.engines.leading import opened
-from tests.voter.cluster import CLUSTER, STEADY, Cluster, cluster, until
+from tests.voter.cluster import CLUSTER, PATIENT, STEADY, Cluster, cluster, until
 
 pytestmark = pytest.mark.slow
 
@@ -117,7 +116,7 @@ async def test_a_delayed_bump_does_not_lower_the_incarnation(tmp_path):
 )
 async def test_a_survivors_directory_restores_the_data_with_higher_tokens(tmp_path, protocol, snapshot):
     """P31"""
-    async with cluster(tmp_path, "a", "b", "c", timing=TIMING, protocol=protocol) as three:
+    async with cluster(tmp_path, "a", "b", "c", timing=PATIENT, protocol=protocol) as three:
         survivor = three.voters["b"].driver
         await three.leader()
         await command("pause", url_of(three), "early")
@@ -269,6 +268,6 @@ async def test_voters_that_all_restart_without_peers_elect_a_leader(tmp_path, ca
         assert "has no address" not in caplog.text
         (tmp_path / "c" / "addresses.json").unlink()
         await three.stop()
-        three.timing = TIMING
+        three.timing = PATIENT
         await three.start("c")
         assert "has no address of a, b: set peers" in caplog.text
