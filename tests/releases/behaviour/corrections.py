@@ -146,6 +146,23 @@ AFTER_THE_PATCH = {
         "else: post_fork = lambda server, worker: start()"
     )
 }
+# Without fork hooks, any waiting thread in a uWSGI master can crash a worker on Python 3.13. Later releases test that on 3.12.
+UWSGI_WITHOUT_HOOKS = {
+    "surroundings/programs.py": {
+        '"2.0.31", python="3.13.11"': '"2.0.31", python=python',
+        "def uwsgi()": 'def uwsgi(python="3.13.11")',
+    },
+    "hosts/hosts.py": {
+        "def uwsgi(self, module, *options)": "def uwsgi(self, module, *options, **version)",
+        "programs.uwsgi()": "programs.uwsgi(**version)",
+    },
+    "hosts/test_hosts.py": {
+        'host.uwsgi("wsgi_app", "--threads", "4", *options)': (
+            'version = {"python": "3.12.12"} if used and not options else {}\n'
+            '        host.uwsgi("wsgi_app", "--threads", "4", *options, **version)'
+        )
+    },
+}
 SINCE_0_5_0 = {"guardian/sidecar/test_frameworks.py": AFTER_THE_PATCH}
 RACES = {
     # A busy machine needs more than 50 ms to fill the second slot.
@@ -164,6 +181,7 @@ RACES = {
             )
         },
         "sidecar/test_frameworks.py": AFTER_THE_PATCH,
+        **UWSGI_WITHOUT_HOOKS,
         **RACES_IN_BOTH,
         **IN_THE_QUEUE,
     },
