@@ -163,6 +163,20 @@ UWSGI_WITHOUT_HOOKS = {
         )
     },
 }
+# A route holds the lock until a pool's thread ends, and the next request could wait for the lock in that very thread.
+RETIRING_THREAD = {
+    "hosts/apps/fastapi_app.py": {
+        "from fastapi import ": "from anyio import from_thread\nfrom fastapi import ",
+        "def holding():": (
+            "def retiring():\n"
+            "    with account.lock.hold():\n"
+            "        from_thread.run_sync(threading.current_thread().stop)\n"
+            "        yield threading.current_thread()\n"
+            "def holding():"
+        ),
+        "Thread, Depends(holding)]": "Thread, Depends(retiring)]",
+    }
+}
 SINCE_0_5_0 = {"guardian/sidecar/test_frameworks.py": AFTER_THE_PATCH}
 RACES = {
     # A busy machine needs more than 50 ms to fill the second slot.
@@ -182,6 +196,7 @@ RACES = {
         },
         "sidecar/test_frameworks.py": AFTER_THE_PATCH,
         **UWSGI_WITHOUT_HOOKS,
+        **RETIRING_THREAD,
         **RACES_IN_BOTH,
         **IN_THE_QUEUE,
     },
