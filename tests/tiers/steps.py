@@ -163,10 +163,15 @@ def server_command(server, marker, report=REPORT):
     return ["env", *variables, *pytest("-m", marker, "-k", names, *files, *repeats, report=report)]
 
 
+def is_whole_in_ci(server):
+    """`make test-current` runs all of its files, so no test is left after `.ci/run`."""
+    return server.chosen.get("KUBERNETES") == CURRENT["KUBERNETES"]
+
+
 def interop_steps():
     for server in EVERY:
         if command := server_command(server, SIDE_BY_SIDE):
-            yield Step(f"interop {server.name}", [command])
+            yield Step(f"interop {server.name}", [command], has_tests=not is_whole_in_ci(server))
 
 
 def interop_timing_step():

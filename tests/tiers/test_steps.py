@@ -107,6 +107,15 @@ def test_a_server_runs_its_files_unless_they_have_run_on_it_already(server):
     assert all(f"INCUMBENT_TEST_{name}={version}" in command for name, version in server.chosen.items())
 
 
+def test_a_servers_step_needs_no_test_only_if_ci_runs_all_of_its_files():
+    command = ["make", "--dry-run", "--old-file=setup", "test-current"]
+    in_ci = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
+    (step,) = [each for each in steps.interop_steps() if not each.has_tests]
+    files = {word for word in step.commands[0] if word.startswith("tests/")}
+    assert files
+    assert files <= set(in_ci)
+
+
 def test_every_report_that_a_step_reads_is_one_that_another_step_writes():
     """With a wrong name, tests would run twice, and in the last step all of them."""
     check = steps.release_check()
