@@ -1,6 +1,7 @@
 """What `incumbent.system` promises on every platform. `make test-platforms` also runs this as macOS and Windows."""
 
 import asyncio
+import json
 import os
 import select
 import socket
@@ -8,6 +9,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -70,6 +72,18 @@ def test_open_file_keeps_its_bytes_and_can_be_renamed(tmp_path):
     with pytest.raises(FileExistsError):
         link_into_place(tmp_path / "c", tmp_path / "b")
     assert (tmp_path / "b").read_bytes() == b"\n"
+
+
+def test_threads_that_share_a_recorder_lose_no_event(tmp_path):
+    recorder = incumbent.Recorder(tmp_path / "history.jsonl")
+
+    def record(number):
+        recorder.record("killed", process=str(number), padding="x" * 50_000)  # long writes overlap often
+
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(record, range(600)))
+    lines = (tmp_path / "history.jsonl").read_text().splitlines()
+    assert sorted(int(json.loads(line)["process"]) for line in lines) == list(range(600))
 
 
 def test_lock_excludes_until_it_is_released(tmp_path):

@@ -11,11 +11,12 @@ from pathlib import Path
 from typing import Final
 
 if sys.platform == "win32":
-    from incumbent.system import windows
+    from incumbent.system import native, windows
 
     NO_FOLLOW: Final = 0  # only administrators and developers may create links
     READ_AND_SYNC: Final = os.O_RDWR
     _position: Final = threading.Lock()
+    _appending: Final = native.new_rlock()  # reentrant, because a signal handler may append too
 
     def open_file(path: Path, flags: int, mode: int = 0o666) -> int:  # noqa: ARG001  - files inherit permissions
         return windows.open_file(path, flags)
@@ -31,6 +32,10 @@ if sys.platform == "win32":
     def write_at(fd: int, data: bytes | memoryview, offset: int) -> int:
         with _position:
             os.lseek(fd, offset, os.SEEK_SET)
+            return os.write(fd, data)
+
+    def append(fd: int, data: bytes) -> int:
+        with _appending:  # the C library seeks to the end and writes in two steps
             return os.write(fd, data)
 
     def try_lock(fd: int) -> bool:
@@ -65,6 +70,10 @@ else:
 
     def write_at(fd: int, data: bytes | memoryview, offset: int) -> int:
         return os.pwrite(fd, data, offset)
+
+    def append(fd: int, data: bytes) -> int:
+        """Write to a file in append mode. No other thread overwrites it, nor, except on Windows, another process."""
+        return os.write(fd, data)
 
     def try_lock(fd: int) -> bool:
         """Lock the file until `unlock` or the close. Returns False if it is locked through another descriptor."""

@@ -18,7 +18,7 @@ from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.term import Term
 from incumbent.system import native
 from incumbent.system.clock import BoottimeClock
-from incumbent.system.open_files import open_file
+from incumbent.system.open_files import append, open_file
 from incumbent.system.process import process_start_ticks
 
 CLOCK: Final = BoottimeClock()
@@ -126,7 +126,7 @@ class Recorder:
         """One write in append mode, so that the lines of different writers never mix."""
         fd = open_file(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         try:
-            if os.write(fd, line) < len(line):
+            if append(fd, line) < len(line):
                 raise OSError(f"only part of an event was written to {self._path}; check the free disk space")
         finally:
             native.close(fd)
