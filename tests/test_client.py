@@ -145,7 +145,6 @@ def test_threads_and_event_loops_exclude_each_other(client):
 
 
 @pytest.mark.linux
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_worker_holds_nothing_of_its_parent(client):
     def child():
         assert not client.lock("held").acquire(blocking=False)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import warnings
 from collections.abc import Callable
 from typing import Final
 
@@ -16,11 +15,7 @@ CODES: Final[dict[type[IncumbentError], int]] = {InvalidInput: 7, EngineUnavaila
 
 def in_a_child(act: Callable[[], object]) -> type[IncumbentError] | None:
     """Fork, call the function in the child, and return the name of the error that it raised. The child ends with os._exit."""
-    with warnings.catch_warnings():
-        warnings.simplefilter(
-            "ignore", DeprecationWarning
-        )  # from Python 3.12 on, where other tests left threads
-        child = os.fork()
+    child = os.fork()
     if child == 0:
         code = ANYTHING_ELSE
         try:

@@ -173,7 +173,6 @@ async def test_a_helper_that_fails_to_start_is_logged(url, helpers, tmp_path, mo
         assert term.is_valid
 
 
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_fork_waits_while_a_helper_is_spawned(monkeypatch):
     """The child would inherit the pipe whose end Popen waits for, and block the renewals for as long as it lives."""
     spawning, spawned = threading.Event(), threading.Event()

@@ -267,7 +267,6 @@ def test_a_cluster_that_an_earlier_release_pickled_can_be_used_and_pickled_again
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 @pytest.mark.parametrize("method", ["fork", "spawn"])
 def test_the_tasks_of_a_pool_share_a_connection_except_one_that_closes_its_copy(url, method):
     with blocking.connect(url, ttl=30) as cluster, multiprocessing.get_context(method).Pool(1) as pool:
