@@ -12,7 +12,6 @@ import socket
 import subprocess
 import sys
 from functools import cache
-from pathlib import Path
 
 import pytest
 
@@ -51,7 +50,6 @@ def accepted_reasons():
         "needs Linux": sys.platform == "linux",
         "C compiler": shutil.which("cc") or shutil.which("gcc"),
         "systemd": shutil.which("systemd-analyze"),
-        "the system's Python": Path("/usr/bin/python3").exists(),
         "no IPv6": has_ipv6(),
         "packages of Debian": has_debian_packages(),
         "clone": shutil.which("git") and not subprocess.run(git, capture_output=True, check=False).returncode,

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,21 +12,9 @@ import pytest
 
 import incumbent
 from tests.run.hosts import Hosts, hosts_in, is_alive
-from tests.servers.unprivileged import NOBODY, Home
+from tests.servers.unprivileged import NOBODY, Home, python
 
-PYTHON = "/usr/bin/python3"
-"""That of the tests may be in a home that others cannot enter."""
-SAME = f"import sys; sys.exit(sys.version_info[:2] != {sys.version_info[:2]})"
-
-
-def has_python() -> bool:
-    return Path(PYTHON).exists() and subprocess.run((PYTHON, "-c", SAME), check=False).returncode == 0
-
-
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(os.geteuid() != 0 or not has_python(), reason="needs root, and the system's Python"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
 
 @pytest.fixture
@@ -40,7 +26,7 @@ def hosts() -> Iterator[Hosts]:
     user = ("setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups")
     try:
         with hosts_in(home.path, before=(*user, "env", f"PYTHONPATH={home.path / 'packages'}")) as hosts:
-            hosts.python = PYTHON
+            hosts.python = python()
             yield hosts
     finally:
         home.remove()

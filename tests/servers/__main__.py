@@ -26,6 +26,7 @@ from tests.servers import (
     redis,
     stalls,
     twemproxy,
+    unprivileged,
     zookeeper,
 )
 from tests.servers.packages import debian, fetch_all, is_strict, tool
@@ -51,6 +52,7 @@ CI = TEST | {
     f"ZooKeeper {zookeeper.VERSION}": partial(zookeeper._jars, zookeeper.VERSION),
     **{name: partial(tool, name) for name in ("java", "zsh", "fish")},
     **{f"Python {version}": partial(programs.other_python, version) for version in programs.OTHERS},
+    "Python for another user": unprivileged.python,
     "gevent, uvloop and others": partial(programs.installed, programs.PACKAGES),
     "uvicorn[standard]": partial(programs.installed, UVICORN_STANDARD),
     "django-redis and tooz": partial(programs.installed, OTHER_LOCKS),

@@ -6,6 +6,7 @@ import os
 import shutil
 import stat
 import subprocess
+import sysconfig
 import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -14,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.servers import janitor
-from tests.servers.packages import NotAvailable
+from tests.servers.packages import NotAvailable, conda
 from tests.servers.process import ServerProcess
 
 NOBODY: Final = 65534
@@ -90,6 +91,11 @@ def reachable(tree: Path) -> Path:
     for directory, _, _ in os.walk(copy):
         Path(directory).chmod(0o755)
     return copy
+
+
+def python() -> str:
+    """An interpreter of the tests' version that every user can run. The tests' own may be under /root."""
+    return str(reachable(conda("python", sysconfig.get_python_version()).parent) / "bin" / "python")
 
 
 def _is_open(directory: Path) -> bool:
