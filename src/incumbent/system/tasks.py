@@ -41,8 +41,11 @@ def start_task(
     loop = asyncio.get_running_loop()
     if loop.get_task_factory() is None:
         return loop.create_task(work, name=name, context=context)
-    inherited = copy_context() if context is None else context.copy()  # a factory need not accept `context=`
-    task = inherited.run(loop.create_task, _after_yielding(work), name=name)
+    # A factory need not accept `name=` or `context=`.
+    inherited = copy_context() if context is None else context.copy()
+    task = inherited.run(loop.create_task, _after_yielding(work))
+    if name is not None:
+        task.set_name(name)
     task.add_done_callback(lambda _: work.close(), context=context)  # it may be cancelled before it begins
     return task
 
