@@ -22,7 +22,10 @@ API_SERVER = "tests/servers/apiserver"
 BROWSER = ("browser.py", "compiler.py", "no_netlink.c")
 """In `tests/servers`. Today's browser isn't disturbed by the tests that run beside it."""
 PLUGINS = ("-p", "corrections", "-p", "failures", "-p", "pacing", "-p", "parts")
-QUIET_FORKS = ("-W", "ignore:This process (pid=:DeprecationWarning")
+IGNORED_WARNINGS = (
+    "-Wignore:This process (pid=:DeprecationWarning",
+    "-Wignore:Implicitly cleaning up <HTTPError:ResourceWarning",
+)
 """As in today's `pyproject.toml`."""
 NO_TESTS = 5  # pytest's exit code
 
@@ -89,7 +92,7 @@ def exit_codes(version, source, runs, options, *, without_repeated):
             print(f"The {name} tests of {version}", flush=True)
             report = f"--junitxml={ROOT}/.cache/reports/release-{version}-{name}.xml"
             command = [sys.executable, "-m", "pytest", "-q", *PLUGINS, f"--release={version}", report]
-            command += QUIET_FORKS
+            command += IGNORED_WARNINGS
             codes.add(subprocess.call([*command, *words, *options, *folders], cwd=checkout, env=env))
         return codes - {NO_TESTS}
 
