@@ -70,7 +70,7 @@ def test_killed_preforked_process_is_replaced(hosts):
     ("site", "message"),
     [
         (
-            "def fail(_): raise OSError(38, 'Function not implemented')\nos.pidfd_open = fail",
+            "def fail(*_): raise OSError(38, 'Function not implemented')\nos.pidfd_open = fail",
             "needs Linux 5.3",
         ),
         ("if 'incumbent.run.watchdog' in sys.orig_argv: os._exit(1)", "watchdog process exited"),
