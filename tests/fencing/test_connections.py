@@ -229,6 +229,20 @@ def test_the_wait_for_another_fence_on_the_connection_is_limited(database):
 
 
 @only_sqlite
+def test_threads_that_read_sqlite_fences_on_one_connection_get_their_own_tokens(database):
+    connection = database.connect()
+    fences = {token: database.fence(connection, f"order-{token}") for token in range(1, 5)}
+    for token, fence in fences.items():
+        fence.prime(token)
+
+    def tokens_read(fence):
+        return {fence.highest() for _ in range(5000)}
+
+    with ThreadPoolExecutor(len(fences)) as threads:
+        assert list(threads.map(tokens_read, fences.values())) == [{1}, {2}, {3}, {4}]
+
+
+@only_sqlite
 def test_a_new_sqlite_fence_leaves_the_files_alone_during_another_threads_block(database):
     """Reading the journal mode counts as a write, which can make the block's commit fail."""
     connection = database.connect()

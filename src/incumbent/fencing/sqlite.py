@@ -8,6 +8,7 @@ and included in backups.
 from __future__ import annotations
 
 import sqlite3
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
@@ -137,8 +138,10 @@ class Fence(SqlFence[sqlite3.Cursor]):
         """The first row, or None."""
         cursor = self._connection.cursor()
         cursor.row_factory = None  # the connection's own factory may return any type
+        # Threads that run the same text would share one prepared statement, and mix up its rows (CPython issue 118172).
+        own_statement = f"/* {threading.get_ident()} */ {statement}"
         try:
-            rows = cursor.execute(statement, parameters).fetchall()
+            rows = cursor.execute(own_statement, parameters).fetchall()
         except sqlite3.Error as error:
             raise self._unavailable(error) from error
         return rows[0] if rows else None
