@@ -126,8 +126,12 @@ async def test_a_connection_that_was_quiet_is_closed(server: Postgres, monkeypat
     await (await connect(settings.url)).close()
     pool = PostgresPool(PostgresHosts(settings), 4, idle_s=1.0)
     count = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'quiet'"
-    await asyncio.gather(*(pool.ask(peek("g")) for _ in range(4)))
+    # Calls wouldn't overlap if one ended before the next had connected, and the pool would keep fewer.
+    connections = [await pool._connections.take(urgent=False) for _ in range(4)]
     assert server.ask(count) == [(4,)]
+    for connection in connections:
+        pool._connections.give_back(connection)
+    assert len(list(pool._idle)) == 4
     async with asyncio.timeout(20):
         while server.ask(count) != [(1,)]:  # the one in use is left
             await asyncio.sleep(0.05)
