@@ -47,7 +47,7 @@ help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
 
 $(BIN)/python:
-	@$(PYTHON) -c 'import sys; sys.exit("incumbent needs Python 3.11 or newer, and this is " + sys.version.split()[0] + "; try: make PYTHON=python3.12 …" if sys.version_info < (3, 11) else 0)'
+	@$(PYTHON) -c 'import sys; sys.exit("incumbent needs Python 3.15 or newer, and this is " + sys.version.split()[0] + "; try: make PYTHON=python3.15 …" if sys.version_info < (3, 15) else 0)'
 	$(PYTHON) -m venv --without-pip $(VENV)
 
 # The environment grows as targets need more: the core's one dependency, then the groups in pyproject.toml.
@@ -183,7 +183,7 @@ explore: setup  ## check every state that three voters can reach, within limits:
 
 lock: $(VENV)/.core  ## update the locked dependencies
 	$(call install-locked,uv)
-	$(BIN)/uv pip compile pyproject.toml --quiet --group dev --all-extras --universal --python-version 3.11 --upgrade \
+	$(BIN)/uv pip compile pyproject.toml --quiet --group dev --all-extras --universal --python-version 3.15 --upgrade \
 	  --generate-hashes --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" -o $(LOCK)
 
 clean:  ## remove everything that setup and tests created

@@ -15,7 +15,7 @@ jobs:
   run:
     runs-on: ubuntu-24.04
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init
     steps:
       - run: apt-get update && apt-get install --yes --no-install-recommends iproute2

@@ -1,6 +1,6 @@
 # Build from the root of the repository:
 #   docker build -f examples/docker/Dockerfile -t incumbent .
-FROM python:3.13-slim
+FROM python:3.15-slim
 
 COPY pyproject.toml README.md LICENSE /tmp/incumbent/
 COPY src /tmp/incumbent/src

@@ -70,7 +70,7 @@ if TYPE_CHECKING:
     from incumbent.net.tls import TlsFiles
     from incumbent.recipes.ticks import Tick
 
-__version__ = "0.8.0"
+__version__ = "0.9.0.dev0"
 
 _moved.install()
 
