@@ -29,7 +29,6 @@ NOT_APPLICABLE = (
     "cannot raise revisions",
     "only MySQL caches logins",
     "MariaDB shows every user that it replicates",
-    r"Python 3\.\d+",
 )
 
 

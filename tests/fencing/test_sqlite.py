@@ -299,9 +299,6 @@ def test_a_connection_that_begins_transactions_by_itself_is_refused(database: Pa
         Fence(sqlite3.connect(database), "scheduler")
 
 
-@pytest.mark.skipif(
-    sys.version_info < (3, 12), reason="sqlite3.connect() has no autocommit before Python 3.12"
-)
 @pytest.mark.parametrize("options", [{}, {"isolation_level": None}])
 def test_autocommit_as_python_3_12_has_it(database: Path, options: dict[str, Any]) -> None:
     connection = sqlite3.connect(database, autocommit=True, **options)

@@ -38,8 +38,6 @@ def releases(since: str = "0.1.0") -> list[str]:
 
 def untar(data: bytes, directory: Path) -> None:
     with tarfile.open(fileobj=io.BytesIO(data)) as archive:
-        # Python 3.11.2, which Debian 12 ships, has no filters.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(directory)
 
 

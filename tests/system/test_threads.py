@@ -87,7 +87,6 @@ PROGRAM = """
 import threading, time
 from incumbent.system.threads import DaemonExecutor
 executor = DaemonExecutor(1, "one")
-executor.submit(int)  # Python 3.12 starts no thread later
 def late():
     time.sleep(0.3)
     print(executor.submit(lambda: "done").result(5), flush=True)

@@ -61,7 +61,7 @@ REQUIRABLE: Final = tuple(f.name for f in fields(Guarantees) if f.type in (bool,
 """The guarantees that a caller can require: those that are true or false."""
 
 
-@dataclass(frozen=True, repr=False)  # with slots, Python 3.11.2 would replace the methods for pickling
+@dataclass(frozen=True, repr=False)
 class ResolvedUrl:
     """A URL that `resolve` has read. ``str`` hides its secrets."""
 

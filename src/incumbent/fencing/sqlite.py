@@ -33,8 +33,8 @@ class Fence(SqlFence[sqlite3.Cursor]):
     token in a transaction of your own, use `incumbent.fencing.sql`.
 
     Args:
-        connection: A connection in autocommit mode (``isolation_level=None``, or ``autocommit=True`` from
-            Python 3.12), because `write` manages the transaction. Its ``timeout`` limits how long a write
+        connection: A connection in autocommit mode (``isolation_level=None``, or ``autocommit=True``),
+            because `write` manages the transaction. Its ``timeout`` limits how long a write
             waits for another one. You can also pass a function that opens a new one. The fence then opens
             and closes a connection in each call, so that threads and forked children can use it.
         name: The election's name.
@@ -195,6 +195,6 @@ def _code(error: Exception) -> int:
 
 
 def _begins_by_itself(connection: sqlite3.Connection) -> bool:
-    """From Python 3.12 on `autocommit` decides if it is True or False. Otherwise `isolation_level` does."""
-    autocommit = getattr(connection, "autocommit", None)
+    """`autocommit` decides if it is True or False. Otherwise `isolation_level` does."""
+    autocommit = connection.autocommit
     return not autocommit if isinstance(autocommit, bool) else connection.isolation_level is not None

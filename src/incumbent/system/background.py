@@ -34,7 +34,7 @@ class BackgroundLoop(asyncio.SelectorEventLoop):
         # gevent's selector would bind itself to the creating thread, so a placeholder is used until the loop runs.
         super().__init__(selectors.SelectSelector() if native.is_patched() else None)
         self._helpers = DaemonExecutor(HELPERS_MAX, "incumbent-helper")
-        # Starts one thread now: Python 3.12 starts none after the main thread has ended.
+        # Starts one thread now, because the process may be unable to start any later.
         self._helpers.submit(int)
 
     def time(self) -> float:

@@ -8,11 +8,9 @@ On macOS the clock that counts sleep is CLOCK_MONOTONIC_RAW, and on Windows it i
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import queue
-import struct
 import sys
 import time
 from collections.abc import Callable, Hashable
@@ -39,8 +37,6 @@ elif sys.platform == "darwin":
 else:
     _CLOCK_NAME: Final[str] = "CLOCK_BOOTTIME" if hasattr(time, "CLOCK_BOOTTIME") else ""
     _CLOCK_ID: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-_CLOCK_BOOTTIME: Final = 7  # linux/time.h
-_TFD_TIMER_ABSTIME: Final = 1
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 COARSE_SLEEP_S: Final = 0.01
 """How often to look at the deadlines when the file descriptors are closed."""
@@ -95,21 +91,15 @@ def boot_id() -> str:
 
 
 class TimerFd:
-    """A kernel timer on CLOCK_BOOTTIME as a file descriptor: timerfd_create(2). Python has it from 3.13 on."""
+    """A kernel timer on CLOCK_BOOTTIME as a file descriptor."""
 
     def __init__(self) -> None:
-        self._libc = linux.c_library()
-        self.fd: int = self._libc.timerfd_create(_CLOCK_BOOTTIME, linux.os.O_CLOEXEC)
-        if self.fd < 0:
-            raise OSError(ctypes.get_errno(), "timerfd_create")
+        self.fd: int = linux.os.timerfd_create(linux.time.CLOCK_BOOTTIME)
 
     def arm(self, wait_ns: int | None) -> None:
         """Become readable after that time, with suspend included. None: never."""
-        at_ns = 0 if wait_ns is None else linux.time.clock_gettime_ns(_CLOCK_BOOTTIME) + wait_ns
-        seconds, nanoseconds = divmod(at_ns, 1_000_000_000)
-        spec = struct.pack("@llll", 0, 0, seconds, nanoseconds)
-        if self._libc.timerfd_settime(self.fd, _TFD_TIMER_ABSTIME, spec, None) < 0:
-            raise OSError(ctypes.get_errno(), "timerfd_settime")
+        at_ns = 0 if wait_ns is None else linux.time.clock_gettime_ns(linux.time.CLOCK_BOOTTIME) + wait_ns
+        linux.os.timerfd_settime_ns(self.fd, flags=linux.os.TFD_TIMER_ABSTIME, initial=at_ns)
 
     def close(self) -> None:
         native.close(self.fd)

@@ -295,15 +295,9 @@ class ThreadOrGreenlet:
             self._link.call_soon(throw)
 
 
-class _NoInterruption(BaseException):
-    """Takes the place of an interruption that is still pending."""
-
-
 def withdraw_interruption() -> None:
     """Drop an exception of `ThreadOrGreenlet.interrupt` that this thread has not raised yet."""
-    # Python 3.11 resets its "exception pending" flag only by raising one. While it is set, traced code hangs.
-    with suppress(_NoInterruption):
-        _raise_in_thread(thread_id(), _NoInterruption)
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread_id()), None)
 
 
 def _raise_in_thread(ident: int, error: type[BaseException]) -> None:

@@ -73,7 +73,7 @@ class DaemonExecutor(Executor):
     def _start_thread(self) -> None:
         try:
             thread = BackgroundThread(self._name, self._serve, keeps_leases=True)
-        except RuntimeError:  # Python 3.12 starts none after the main thread has ended
+        except RuntimeError:  # the process has reached its limit of threads, or is exiting
             if not self._threads:
                 raise
         else:

@@ -3,7 +3,6 @@ thread."""
 
 from __future__ import annotations
 
-import sys
 import threading
 import time
 from pathlib import Path
@@ -89,7 +88,6 @@ def test_a_leader_stays_when_the_main_thread_ends(tmp_path: Path, engine: str) -
     assert run(OVER_THE_END, urls[engine]) == (0, "valid True None\n")
 
 
-@pytest.mark.skipif(sys.version_info[:2] == (3, 12), reason="Python 3.12 starts no thread by then")
 def test_a_thread_connects_after_the_main_thread_has_ended(tmp_path: Path) -> None:
     assert run(AFTER_THE_END, f"local://{tmp_path}/x") == (0, "valid True\nhost names are looked up\n")
 

@@ -65,7 +65,7 @@ OUTLASTING = (
     mutant(
         "a stop's own tasks are cancelled",
         "leadership/campaign/stop_timer",
-        "if any(context_of_task(each).get(_stopping) is not self for each in tasks):",
+        "if any(each.get_context().get(_stopping) is not self for each in tasks):",
         "if tasks:",
         f"{STOPS}slow_stop_finishes_although_the_lease_is_gone",
     ),

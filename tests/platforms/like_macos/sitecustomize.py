@@ -13,7 +13,7 @@ import urllib.request  # noqa: F401
 import uuid  # noqa: F401
 
 LINUX_ONLY = {
-    os: ("fdatasync", "memfd_create", "pidfd_open", "posix_fadvise", "waitid"),
+    os: ("fdatasync", "memfd_create", "pidfd_open", "posix_fadvise", "timerfd_create", "waitid"),
     select: ("epoll",),
     signal: ("pidfd_send_signal", "sigtimedwait", "sigwaitinfo"),
     socket: ("SO_PEERCRED", "TCP_KEEPIDLE", "TCP_USER_TIMEOUT"),
@@ -25,7 +25,7 @@ OPENING = ("open", "os.listdir", "os.scandir")
 def hide_linux(event, arguments):
     if event in OPENING and str(arguments[0]).startswith(("/proc", "/sys/")):
         raise FileNotFoundError(2, "No such file or directory", arguments[0])
-    if event == "ctypes.dlsym" and arguments[1] in ("prctl", "syscall", "timerfd_create"):
+    if event == "ctypes.dlsym" and arguments[1] in ("prctl", "syscall"):
         raise AttributeError(arguments[1])
 
 

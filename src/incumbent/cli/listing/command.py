@@ -114,7 +114,7 @@ def _table(summaries: Sequence[ElectionSummary]) -> Iterator[str]:
     rows = [COLUMNS, *(tuple(map(one_line, _row(one))) for one in summaries)]
     widths = [min(COLUMN_WIDTH_MAX, max(map(len, column))) for column in zip(*rows, strict=True)]
     for row, jobs in zip(rows, [(), *(one.jobs for one in summaries)], strict=True):
-        yield "  ".join(map(str.ljust, row, widths)).rstrip()
+        yield "  ".join(map(str.ljust, row, widths, strict=True)).rstrip()
         yield from (one_line(f"  {job_line(job)}") for job in jobs)
 
 

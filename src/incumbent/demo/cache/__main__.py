@@ -76,7 +76,7 @@ class CacheRun:
         self.traffic.begin_count()
         await act()
         await self.settled(owners, SETTLED_TIMEOUT_S)
-        moved = sum(map(str.__ne__, _names(before), _names(self._view))) / SLOTS
+        moved = sum(map(str.__ne__, _names(before), _names(self._view), strict=True)) / SLOTS
         await sleep(QUIET_S)
         seen = self.traffic
         hits = seen.hits / max(1, seen.reads)

@@ -42,7 +42,7 @@ async def list_groups(store: ZooKeeperStore, prefix: str) -> AsyncGenerator[Sequ
         part = groups[at : at + GROUPS_PER_PAGE]
         reads = (children(path) for group in part for path in (paths.group(group), paths.change_node(group)))
         found = await store.read(*reads, denials=True)
-        if page := list(filter(None, map(_stored_group, part, found[::2], found[1::2]))):
+        if page := list(filter(None, map(_stored_group, part, found[::2], found[1::2], strict=True))):
             yield page
 
 

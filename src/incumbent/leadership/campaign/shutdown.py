@@ -264,7 +264,7 @@ class _Shutdown:
         handle_sigterm(self._on_signal)
         if self._thread is None:
             atexit.register(_record_unfinished_work)  # the main code may end by itself during the stop
-            # Started now, because Python 3.12 starts none after the main thread has ended.
+            # Started now, because the process may be unable to start a thread when the signal arrives.
             self._thread = BackgroundThread("incumbent-shutdown", self._supervise)
 
     def on_forked(self) -> None:

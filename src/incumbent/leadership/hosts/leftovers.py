@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from typing import Any, Final
 from weakref import WeakSet
 
-from incumbent.leadership.hosts.frames import context_of_task, module_of_task
+from incumbent.leadership.hosts.frames import module_of_task
 from incumbent.system.unmocked import Thread
 
 POOL_MODULES: Final = ("concurrent.futures.", "anyio.")
@@ -44,7 +44,7 @@ class Leftovers:
         tasks = [
             f"task {task.get_name()!r} ({getattr(task.get_coro(), '__qualname__', 'unknown')})"
             for task in asyncio.all_tasks() - {asyncio.current_task()}
-            if context_of_task(task).get(_marked) is self and not task.cancelling() and not _is_our_task(task)
+            if task.get_context().get(_marked) is self and not task.cancelling() and not _is_our_task(task)
         ]
         threads = [
             f"thread {thread.name!r}"
