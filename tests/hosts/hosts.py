@@ -111,8 +111,8 @@ class WebHost(Host):
         command += ["--workers", "2", "--timeout-worker-healthcheck", "60", "--no-access-log"]
         self._serve([*command, app])
 
-    def uwsgi(self, module, *options, **version):
-        program, libraries = programs.uwsgi(**version)
+    def uwsgi(self, module, *options):
+        program, libraries = programs.uwsgi()
         command = [program, "--http-socket", f"127.0.0.1:{self._port}", "--home", program.parents[1]]
         command += ["--master", "--processes", "2", "--need-app", "--die-on-term", "--disable-logging"]
         self._serve([*command, "--module", module, *options], libraries)

@@ -116,10 +116,8 @@ def test_gunicorn(tmp_path, url, worker, options, used):
     },
 )
 def test_uwsgi(tmp_path, url, options, used):
-    # Python 3.13 lists waiting threads on their stacks. Without fork hooks, any such thread in the master can crash a worker.
-    version = {"python": "3.12.12"} if used and not options else {}
     with closing(WebHost(tmp_path, url, LOCK_AT_IMPORT=used)) as host:
-        host.uwsgi("wsgi_app", "--threads", "4", *options, **version)
+        host.uwsgi("wsgi_app", "--threads", "4", *options)
         check(host, SYNC)
     if used:
         assert_the_master_used_a_lock(host)

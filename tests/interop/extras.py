@@ -33,7 +33,7 @@ def conflict(pins):
         command = [sys.executable, "-m", "uv", "pip", "compile", "-", "--constraint", constraints]
         for _ in range(ATTEMPTS_MAX):
             done = subprocess.run(
-                [*command, "--python-version", "3.12"],
+                command,
                 input="\n".join([*project["dependencies"], *extras, *pins]),
                 capture_output=True,
                 text=True,

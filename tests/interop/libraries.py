@@ -52,15 +52,15 @@ CORE = (
     "tests/system/test_syscalls.py",
 )
 """What depends on the build of Python: failover, `on_stuck` and `incumbent run`. It needs no optional library."""
-PYTHON = ("3.11", "3.13")
+PYTHON = ("3.15", "3.15")
 LIBRARIES = {
-    "apscheduler": ("3.11.0", "3.11.3"),
+    "apscheduler": ("3.11.0", "3.11.4"),
     "celery": ("5.5.0", "5.7.0"),
     "cronsim": ("2.6", "2.9"),
     "django": ("5.2", "6.1.4"),
     "django-celery-beat": ("2.8.0", "2.9.0"),
     "kazoo": ("2.11.0", "2.11.0"),
-    "psycopg[binary]": ("3.2.1", "3.3.11"),
+    "psycopg[binary]": ("3.3.6", "3.3.11"),
     "pymysql": ("1.2.0", "1.2.4"),
     "redis": ("5.0.8", "8.2.1"),
 }
@@ -85,7 +85,8 @@ class Environment:
             install = [*uv, "pip", "install", "--python", str(directory)]
             libraries = ("--constraint", str(LOCK), *CORE_LIBRARIES) if self.core_only else ("-r", str(LOCK))
             _run([*install, *libraries], ROOT)
-            _run([*install, "--no-deps", "--no-build-isolation", "-e", str(ROOT)], ROOT)
+            pip = [sys.executable, "-m", "pip", "--quiet", "--python", str(directory), "install"]
+            _run([*pip, "--ignore-requires-python", "--no-deps", "--no-build-isolation", "-e", str(ROOT)], ROOT)
             if not self.pins:
                 return
             # As overrides, because django-celery-beat's upper bound lags behind Django's releases.
@@ -101,8 +102,8 @@ ENVIRONMENTS = {
     name: Environment(PYTHON[at], tuple(f"{library}=={both[at]}" for library, both in LIBRARIES.items()))
     for at, name in enumerate(("oldest", "newest"))
 } | {
-    "3.14": Environment("3.14", (), {"fast": FIRST_TIER}),
-    "3.14-core": Environment("3.14", (), {"core": CORE}, core_only=True),
+    "core": Environment(PYTHON[-1], (), {"core": CORE}, core_only=True),
+    # conda-forge has no free-threaded build of 3.15.
     "free-threaded": Environment("3.14", (), {"core": CORE}, "python-freethreading", core_only=True),
 }
 

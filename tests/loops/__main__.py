@@ -11,7 +11,7 @@ import pytest
 from tests.interop.libraries import Environment, exit_codes
 from tests.loops.plugin import BOTH, LOOPS
 
-ENVIRONMENT = Environment("3.13", ("uvloop==0.24.0",))  # eager tasks need Python 3.12
+ENVIRONMENT = Environment("3.15", ("uvloop==0.24.0",))
 FOLDERS = ("contrib", "engines", "guardian", "leadership", "loops", "net", "recipes")
 EVERYTHING = ("-m", "not timing and not long", *(f"tests/{each}" for each in FOLDERS))
 SAMPLE = (

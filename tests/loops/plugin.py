@@ -4,6 +4,7 @@ It applies to async tests and to `asyncio.run` in the tests' own process. Eager 
 """
 
 import asyncio
+import warnings
 from importlib import import_module
 
 LOOPS = ("uvloop", "eager")
@@ -18,16 +19,22 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    if config.option.loop in ("uvloop", BOTH):
+    # Policies are deprecated, but nothing else chooses the loop of every `asyncio.run`.
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        use_loop(config.option.loop)
+
+
+def use_loop(name):
+    if name in ("uvloop", BOTH):
         asyncio.set_event_loop_policy(import_module("uvloop").EventLoopPolicy())
-    if config.option.loop == "eager":
+    if name == "eager":
         use_eager_tasks(asyncio.eager_task_factory)
-    elif config.option.loop == BOTH:
+    elif name == BOTH:
         use_eager_tasks(eager_task_for_uvloop)
 
 
 def eager_task_for_uvloop(loop, coroutine, **options):
-    """uvloop passes `eager_start`, which the factory of Python 3.13 doesn't accept."""
+    """uvloop passes its own `eager_start`, which would override that of asyncio's factory."""
     return asyncio.Task(coroutine, loop=loop, **options | {"eager_start": True})
 
 

@@ -14,7 +14,8 @@ from contextlib import contextmanager
 from tests.servers.packages import CACHE, ROOT, FetchFailed, NotAvailable, _once, _run, debian, libraries
 
 LOCK = ROOT / "requirements-dev.lock"
-PYTHON = "3.12"
+PYTHON = "3.14"
+"""The newest that conda-forge has for Windows."""
 LIBRARIES = (
     *("msgspec", "kazoo", "psycopg[binary]", "pymysql", "redis", "pyyaml", "cronsim", "starlette", "uvicorn"),
     *("pytest", "pytest-asyncio", "pytest-timeout"),

@@ -12,7 +12,7 @@ from tests.contrib.server import PROGRAMS, SRC, Server
 from tests.examples import ROOT
 from tests.surroundings.programs import installed
 
-HUEY = ("huey==3.5.5",)
+HUEY = ("huey==3.6.3",)
 TASKS = """
 import time
 from history import note

@@ -70,7 +70,6 @@ ALL = CI | {
     ],
     "MySQL Connector/Python": partial(programs.installed, mysql.CONNECTOR),
     "uWSGI": programs.uwsgi,
-    "uWSGI with Python 3.12": partial(programs.uwsgi, "3.12.12"),
     "An imitation of S3": partial(programs.installed, S3),
     "RedBeat": partial(programs.installed, REDBEAT),
     "User-mode Linux": partial(debian, KERNEL),

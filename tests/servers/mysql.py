@@ -30,7 +30,7 @@ PACKAGES = (
     *("mariadb-server-core", "mariadb-server", "mariadb-client-core", "galera-4", "libssl3", "libpcre2-8-0"),
     *("libaio1", "liburing2", "libpmem1", "libnuma1", "libndctl6", "libdaxctl1", "libkmod2"),
 )
-CONNECTOR = ("mysql-connector-python==9.4.0",)
+CONNECTOR = ("mysql-connector-python==26.10.0",)
 PRIMARY, REPLICA = "primary", "replica"
 USER, PASSWORD, DATABASE = "app", "secret-of-the-app", "app"
 START_TIMEOUT_S = 60.0
@@ -83,8 +83,8 @@ def template(version=VERSION):
 
 
 def mysqlclient():
-    """A Python with that driver, which PyPI only has as source."""
-    return conda("mysqlclient", "2.2", python="3.11") / "python"
+    """A Python with that driver, which PyPI only has as source. conda-forge has no build for 3.15."""
+    return conda("mysqlclient", "2.2", python="3.14") / "python"
 
 
 class Mysql:

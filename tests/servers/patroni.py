@@ -18,8 +18,8 @@ from tests.servers.packages import conda
 from tests.servers.unprivileged import Home, reachable
 from tests.surroundings.programs import installed
 
-PACKAGES = ("patroni[etcd3]==4.1.5", "psycopg[binary]==3.3.10")
-PYTHON = "3.12"
+PACKAGES = ("patroni[etcd3]==4.1.6", "psycopg[binary]==3.3.11")
+PYTHON = "3.15"
 """From conda-forge. The interpreter of the tests may be where the servers' user can't run it."""
 NODES = ("a", "b")
 WAIT_S = 120.0

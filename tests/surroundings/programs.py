@@ -10,13 +10,15 @@ from pathlib import Path
 from typing import Final
 
 from tests.servers.packages import _once, _run, conda
+from tests.servers.uwsgi import programs as uwsgi_programs
 
 HERE: Final = Path(__file__).parent
 SRC: Final = HERE.parents[1] / "src"
 PACKAGES: Final = (
-    "apscheduler==3.11.3", "celery==5.7.0", "eventlet==0.41.4", "gevent==26.9.0", "gunicorn==27.0.1", "ipykernel==7.4.0", "uvloop==0.24.0",
+    "apscheduler==3.11.4", "celery==5.7.0", "eventlet==0.41.4", "gevent==26.9.0", "gunicorn==27.0.1", "ipykernel==7.4.0", "uvloop==0.24.0",
 )  # fmt: skip
-OTHERS: Final = ("3.12", "3.13", "3.14")
+OTHERS: Final = ("3.15",)
+"""Builds of conda-forge, which have none of the tests' packages."""
 CORE: Final = ("msgspec",)
 """What incumbent itself needs, for another Python than that of the tests."""
 
@@ -116,8 +118,7 @@ def other_python(version: str) -> str:
     return python
 
 
-def uwsgi(python: str = "3.13.11") -> tuple[Path, Path]:
-    """conda-forge's uWSGI, and a folder with CORE for the Python that it embeds."""
-    # It contains this version of the interpreter, which cannot load the standard library of a later one.
-    folder = conda("uwsgi", "2.0.31", python=python)
+def uwsgi() -> tuple[Path, Path]:
+    """uWSGI, and a folder with CORE for the Python that it embeds."""
+    folder = uwsgi_programs()
     return folder / "uwsgi", installed(CORE, str(folder / "python"))

@@ -19,7 +19,7 @@ from tests.guardian.harness import PATIENCE_S, wait_until
 from tests.servers.redis import redis
 from tests.surroundings.programs import SRC, installed
 
-TOOLS = ("dask==2026.11.0", "debugpy==1.8.23", "distributed==2026.11.0", "rq==3.1.0")
+TOOLS = ("dask==2027.1.0", "debugpy==1.8.23", "distributed==2027.1.0", "rq==3.1.0")
 pytestmark = pytest.mark.slow
 
 

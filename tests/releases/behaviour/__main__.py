@@ -5,6 +5,7 @@ Other options, such as ``-k drain``, are passed to pytest.
 
 import argparse
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -13,14 +14,16 @@ from tempfile import TemporaryDirectory
 
 from tests.releases.behaviour import corrections, repeats, selection
 from tests.releases.trees import RECORDED, ROOT, env_of, extract, releases
+from tests.servers import unprivileged
 from tests.servers.packages import CACHE
 from tests.tiers import failures, pacing, parts
 
 RELEASES = releases(since="0.3.0")
 PARALLEL = ("-n", "4", "--dist", "loadfile")
 API_SERVER = "tests/servers/apiserver"
-BROWSER = ("browser.py", "compiler.py", "no_netlink.c")
-"""In `tests/servers`. Today's browser isn't disturbed by the tests that run beside it."""
+TODAYS_SERVERS = ("browser.py", "compiler.py", "no_netlink.c", "uwsgi.py")
+"""Today's browser isn't disturbed by the tests that run beside it, and today's uWSGI embeds a newer Python."""
+PIN = re.compile(r'"([\w-]+(?:\[\w+\])?)==[\d.]+"')
 PLUGINS = ("-p", "corrections", "-p", "failures", "-p", "pacing", "-p", "parts")
 IGNORED_WARNINGS = (
     "-Wignore:This process (pid=:DeprecationWarning",
@@ -33,6 +36,14 @@ NO_TESTS = 5  # pytest's exit code
 def reduce(version, checkout):
     command = [sys.executable, "-m", selection.__name__, version, checkout]
     subprocess.run(command, cwd=ROOT, env=env_of(checkout), check=True)
+
+
+def use_todays_packages(checkout):
+    """`make servers` only fetches the versions that today's tests pin."""
+    files = [path for path in ROOT.glob("tests/**/*.py") if path.parent.name != "interop"]
+    pins = {pin[1]: pin[0] for path in files for pin in PIN.finditer(path.read_text())}
+    for path in checkout.glob("tests/**/*.py"):
+        path.write_text(PIN.sub(lambda pin: pins.get(pin[1], pin[0]), path.read_text()))
 
 
 def prepare(version, checkout, source):
@@ -49,12 +60,13 @@ def prepare(version, checkout, source):
         for old, new in replacements.items():
             assert old in path.read_text(), f"{name} of {version} does not contain {old!r}"
             path.write_text(path.read_text().replace(old, new))
+    use_todays_packages(checkout)
     reduce(version, checkout)
     shutil.rmtree(checkout / "src")
     shutil.copytree(source, checkout / "src")
     # Its build is cached by the contents of this folder, and `make servers` builds only today's.
     shutil.copytree(ROOT / API_SERVER, checkout / API_SERVER, dirs_exist_ok=True)
-    for name in BROWSER:
+    for name in TODAYS_SERVERS:
         shutil.copy(ROOT / "tests/servers" / name, checkout / "tests/servers")
     for plugin in (corrections, failures, pacing, parts):
         shutil.copy(plugin.__file__, checkout)
@@ -85,6 +97,7 @@ def exit_codes(version, source, runs, options, *, without_repeated):
         env = os.environ | {
             "PYTHONPATH": str(checkout / "src"),
             "INCUMBENT_TEST_CACHE": str(CACHE.parent),
+            "PYTHON_FOR_ALL": unprivileged.python(),
         }
         folders = [f"tests/{each}" for each in selection.FOLDERS if (checkout / "tests" / each).exists()]
         codes = set()

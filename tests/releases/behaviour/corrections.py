@@ -146,23 +146,6 @@ AFTER_THE_PATCH = {
         "else: post_fork = lambda server, worker: start()"
     )
 }
-# Without fork hooks, any waiting thread in a uWSGI master can crash a worker on Python 3.13. Later releases test that on 3.12.
-UWSGI_WITHOUT_HOOKS = {
-    "surroundings/programs.py": {
-        '"2.0.31", python="3.13.11"': '"2.0.31", python=python',
-        "def uwsgi()": 'def uwsgi(python="3.13.11")',
-    },
-    "hosts/hosts.py": {
-        "def uwsgi(self, module, *options)": "def uwsgi(self, module, *options, **version)",
-        "programs.uwsgi()": "programs.uwsgi(**version)",
-    },
-    "hosts/test_hosts.py": {
-        'host.uwsgi("wsgi_app", "--threads", "4", *options)': (
-            'version = {"python": "3.12.12"} if used and not options else {}\n'
-            '        host.uwsgi("wsgi_app", "--threads", "4", *options, **version)'
-        )
-    },
-}
 # A route holds the lock until a pool's thread ends, and the next request could wait for the lock in that very thread.
 RETIRING_THREAD = {
     "hosts/apps/fastapi_app.py": {
@@ -195,7 +178,6 @@ RACES = {
             )
         },
         "sidecar/test_frameworks.py": AFTER_THE_PATCH,
-        **UWSGI_WITHOUT_HOOKS,
         **RETIRING_THREAD,
         **RACES_IN_BOTH,
         **IN_THE_QUEUE,
@@ -225,13 +207,33 @@ FREE_PORT = {
         "program.save(": 'program._replace(text=program.text.replace("8080", str(free_port()))).save(',
     }
 }
+
+
+def on_supported_pythons(uwsgi_python):
+    """The releases' tests started today's source on Python 3.11 to 3.13."""
+    return {
+        "run/test_rights.py": {'= "/usr/bin/python3"': '= os.environ.get("PYTHON_FOR_ALL", "/usr/bin/python3")'},
+        "surroundings/programs.py": {
+            '("3.12", "3.13", "3.14")': '("3.15",)',
+            "_run, conda\n": "_run, conda\nfrom tests.servers.uwsgi import programs as uwsgi_programs\n",
+            f'conda("uwsgi", "2.0.31", python={uwsgi_python})': "uwsgi_programs()",
+        },
+    }
+
+
+NEWER_PYTHONS = {
+    "servers/mysql.py": {'python="3.11"': 'python="3.14"'},
+    # As the manual says, this set-up can crash a worker. It only worked up to Python 3.12.
+    "hosts/test_hosts.py": {'"fork-used": ((), "1"),': ""},
+}
+SET_UPS_SINCE_0_5_0 = {**FENCES, **FREE_PORT, **NEWER_PYTHONS, **on_supported_pythons("python")}
 SET_UPS = {
-    "0.3.0": {**FAILING_COMMIT, **FREE_PORT},
+    "0.3.0": {**FAILING_COMMIT, **FREE_PORT, **on_supported_pythons('"3.13.11"')},
     # The sidecar's tests need an engine that doesn't notice a killed container, and `local://` now does.
-    "0.4.0": {"sidecar/conftest.py": NO_DETECTION, **FENCES, **FREE_PORT},
-    "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FENCES, **FREE_PORT},
-    "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FENCES, **FREE_PORT},
-    "0.7.0": {**FENCES, **FREE_PORT},
+    "0.4.0": {"sidecar/conftest.py": NO_DETECTION, **FENCES, **FREE_PORT, **NEWER_PYTHONS, **on_supported_pythons('"3.13.11"')},
+    "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **SET_UPS_SINCE_0_5_0},
+    "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **SET_UPS_SINCE_0_5_0},
+    "0.7.0": SET_UPS_SINCE_0_5_0,
 }
 """Like REWORDED, for a test that relied on an internal detail, or on a limit which no longer exists."""
 
