@@ -8,6 +8,9 @@ from pathlib import Path
 
 from tests.servers.packages import NotAvailable
 
+STANDARD = "-std=gnu2x"
+"""C23, by the name that Debian 12's own GCC knows too."""
+
 
 def compiler() -> str:
     """The path of the C compiler. Raises NotAvailable if there is none."""
@@ -18,6 +21,5 @@ def compiler() -> str:
 
 
 def build_library(source: Path, library: Path, *options: str) -> None:
-    subprocess.run(
-        [compiler(), "-shared", "-fPIC", "-O1", *options, "-o", library, source, "-ldl"], check=True
-    )
+    command = [compiler(), STANDARD, "-shared", "-fPIC", "-O1", *options]
+    subprocess.run([*command, "-o", library, source, "-ldl"], check=True)

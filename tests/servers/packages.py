@@ -32,10 +32,10 @@ ATTEMPTS_MAX: Final = 3
 PROGRESS_EVERY_S: Final = 5.0
 DEBIAN_RELEASE: Final = "bookworm"
 TOOLS: Final = {
-    "go": ("go-nocgo", "1.26"),
-    "java": ("openjdk", "17"),
-    "javac": ("openjdk", "17"),
-    "mvn": ("maven", "3.9"),
+    "go": ("go-nocgo", "1.27"),
+    "java": ("openjdk", "25"),
+    "javac": ("openjdk", "25"),
+    "mvn": ("maven", "3.10"),
     "zsh": ("zsh", "5"),
     "fish": ("fish", "4"),
     "jq": ("jq", "1.8"),
@@ -206,7 +206,7 @@ def java_source(source: Path) -> str:
 
     def build(directory: Path) -> None:
         files = [str(path) for path in sorted(source.glob("*.java"))]
-        _run([tool("javac"), "-cp", f"{jars}/*", "-d", str(directory), *files], source)
+        _run([tool("javac"), "--release", "25", "-cp", f"{jars}/*", "-d", str(directory), *files], source)
 
     jars = maven(source / "pom.xml")
     return f"{_once(f'{source.name}-classes-{_digest(source)}', build)}:{jars}/*"

@@ -11,7 +11,7 @@
 
 static volatile const int64_t *step;
 
-__attribute__((constructor)) static void begin(void) {
+[[gnu::constructor]] static void begin() {
     const char *path = getenv("WALLCLOCK_STEP");
     int fd = path ? open(path, O_RDONLY) : -1;
     if (fd < 0)
@@ -32,8 +32,7 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return result;
 }
 
-int gettimeofday(struct timeval *restrict now, void *restrict zone) {
-    (void)zone;
+int gettimeofday(struct timeval *restrict now, void *restrict) {
     struct timespec precise;
     int result = clock_gettime(CLOCK_REALTIME, &precise);
     now->tv_sec = precise.tv_sec;

@@ -44,7 +44,7 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return result;
 }
 
-__attribute__((constructor)) static void begin(void) {
+[[gnu::constructor]] static void begin() {
     if (getenv("FAULTS_ON_SIGUSR2"))
         signal(SIGUSR2, on_signal);
     const char *path = getenv("FAULTS_CLOCK_STEP");
@@ -57,13 +57,13 @@ __attribute__((constructor)) static void begin(void) {
     }
 }
 
-long faults_calls(void) { return calls; }
+long faults_calls() { return calls; }
 
-static int now(void) { return ++calls == fault_at ? fault : NONE; }
+static int now() { return ++calls == fault_at ? fault : NONE; }
 
-static void end(void) { kill(getpid(), SIGKILL); }
+static void end() { kill(getpid(), SIGKILL); }
 
-#define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+#define REAL(name) ((typeof(&name))dlsym(RTLD_NEXT, #name))
 
 #define SIMPLE(type, name, parameters, arguments)        \
     type name parameters {                               \
@@ -93,7 +93,7 @@ SYNC(fdatasync)
 SIMPLE(int, fsync, (int fd), (fd))
 SIMPLE(int, fdatasync, (int fd), (fd))
 #undef REAL
-#define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+#define REAL(name) ((typeof(&name))dlsym(RTLD_NEXT, #name))
 SIMPLE(int, rename, (const char *from, const char *to), (from, to))
 SIMPLE(int, unlink, (const char *path), (path))
 

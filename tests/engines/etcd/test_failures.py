@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 import signal
 import sqlite3
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -21,6 +19,7 @@ from incumbent.fencing.sqlite import Fence
 from tests.engines.etcd.engines import engine_on, first, joined, replace
 from tests.engines.etcd.process import PATIENCE_S, Candidates
 from tests.engines.etcd.service import EtcdService, serving
+from tests.servers.compiler import build_library
 from tests.servers.spaces import Spaces, apart, can_make
 from tests.torture.hosts import FAULTS
 
@@ -107,11 +106,8 @@ def test_a_killed_holder_under_a_guardian_is_succeeded_at_once(service: EtcdServ
 
 def test_clock_steps_of_a_client_change_nothing(service: EtcdService, tmp_path: Path) -> None:
     """P9: hours ahead and back, in the holder and in who waits."""
-    compiler = shutil.which("cc")
-    if compiler is None:
-        pytest.skip("stepping a process's clock needs a C compiler")
     library, clock = tmp_path / "faults.so", tmp_path / "clock"
-    subprocess.run((compiler, "-shared", "-fPIC", "-O1", "-o", str(library), str(FAULTS), "-ldl"), check=True)
+    build_library(FAULTS, library)
     clock.write_bytes(bytes(8))
     environment = {"LD_PRELOAD": str(library), "FAULTS_CLOCK_STEP": str(clock)}
     candidates = Candidates(tmp_path, TTL_S)
