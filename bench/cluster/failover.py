@@ -54,7 +54,7 @@ async def write_until_done(client: ClusterClient) -> int:
     while True:
         try:
             await client.submit(PutKey(b"k", b"v"), timeout=WRITE_TIMEOUT_S)
-        except (EngineUnavailable, OutcomeUnknown, Overloaded):
+        except EngineUnavailable, OutcomeUnknown, Overloaded:
             failed += 1
         else:
             return failed

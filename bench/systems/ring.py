@@ -117,7 +117,7 @@ class Reader:
                     refused = request.key
                 else:
                     self.answered += 1
-        except (OSError, msgspec.DecodeError):  # it was killed
+        except OSError, msgspec.DecodeError:  # it was killed
             self._reads.forget(address)
             return keys[0]
         return refused

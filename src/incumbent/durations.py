@@ -57,5 +57,5 @@ def _seconds(value: object) -> float | None:
     total = getattr(value, "total_seconds", None)
     try:
         return float(total() if callable(total) else value)  # type: ignore[arg-type]  # raises for anything that is not a number
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return None

@@ -26,7 +26,7 @@ def scrape(address):
             link.request("GET", "/metrics")
             response = link.getresponse()
             text = response.read().decode()
-        except (ConnectionError, HTTPException):
+        except ConnectionError, HTTPException:
             return None
     if response.status != 200:  # prometheus_client cannot read a file that a new worker is still creating
         return None

@@ -45,7 +45,7 @@ async def until_reached(ask: Callable[[], Awaitable[Any]]) -> Any:
         while True:
             try:
                 return await ask()
-            except (EngineUnavailable, OutcomeUnknown):
+            except EngineUnavailable, OutcomeUnknown:
                 await asyncio.sleep(0.05)
 
 

@@ -166,5 +166,5 @@ def test_a_worker_killed_in_an_exclusive_handler_leaves_the_fence_raised(kind: s
 def _ignoring_the_end(at: Worker) -> None:
     try:
         at.write(5, "slow", "/slow")
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return

@@ -100,7 +100,7 @@ class Observers:
                     with closing(HTTPConnection("127.0.0.1", target.port, timeout=SCRAPE_TIMEOUT_S)) as link:
                         link.request("GET", f"/{exporter}")
                         text = link.getresponse().read().decode()
-                except (OSError, HTTPException):  # it is dead or paused
+                except OSError, HTTPException:  # it is dead or paused
                     break
                 if self._targets[name] is target:
                     yield Scrape(exporter, name, target.started_ms, asked_ms, now_ms(), _values(text))

@@ -86,7 +86,9 @@ class Environment:
             libraries = ("--constraint", str(LOCK), *CORE_LIBRARIES) if self.core_only else ("-r", str(LOCK))
             _run([*install, *libraries], ROOT)
             pip = [sys.executable, "-m", "pip", "--quiet", "--python", str(directory), "install"]
-            _run([*pip, "--ignore-requires-python", "--no-deps", "--no-build-isolation", "-e", str(ROOT)], ROOT)
+            _run(
+                [*pip, "--ignore-requires-python", "--no-deps", "--no-build-isolation", "-e", str(ROOT)], ROOT
+            )
             if not self.pins:
                 return
             # As overrides, because django-celery-beat's upper bound lags behind Django's releases.

@@ -186,7 +186,7 @@ async def try_to_lead(url):
 
     try:
         return await until(attempt)
-    except (EngineUnavailable, IncarnationChanged):
+    except EngineUnavailable, IncarnationChanged:
         return None
     finally:
         await engine.close()

@@ -87,7 +87,7 @@ def resolve(name: str) -> Any:
 def describe(name: str) -> dict[str, Any] | None:
     try:
         value = resolve(name)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return None
     if isinstance(value, type) and issubclass(value, Enum):
         return {"kind": "enum", "members": {key: each.value for key, each in value.__members__.items()}}

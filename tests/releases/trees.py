@@ -57,7 +57,7 @@ def released_tree(version: str) -> Path:
     commit = (RECORDED / version / "commit").read_text().strip()
     try:
         subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip(f"running release {version} needs git and a clone that contains commit {commit[:7]}")
     return extract(commit)
 

@@ -21,7 +21,7 @@ def fetch(port):
             connection.request("GET", "/")
             with connection.getresponse() as response:
                 return response.read().decode() if response.status == 200 else None
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return None
 
 

@@ -104,14 +104,14 @@ class Etcd(Ensemble):
     def serves(self, name: str) -> bool:
         try:
             return "leader" in self.ask(name, "/v3/maintenance/status")
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
     def leader(self) -> str | None:
         for name in tuple(self.processes):  # a fault may begin or end meanwhile, in another thread
             try:
                 status = self.ask(name, "/v3/maintenance/status")
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 continue
             if status.get("leader") == status["header"]["member_id"]:  # absent while there is none
                 return name

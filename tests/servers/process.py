@@ -92,7 +92,7 @@ class ServerProcess(subprocess.Popen[Any]):
             for link in directory.iterdir():
                 with suppress(FileNotFoundError):
                     files.append(str(link.readlink()))
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             pass
         except PermissionError:  # root in a container usually can't inspect another user's processes
             command = ["find", directory, "-printf", r"%l\n"]

@@ -21,7 +21,9 @@ def programs() -> Path:
         variables = [f"CC={compiler()}", f"LDFLAGS=-L{libraries} -Wl,-rpath,{libraries}"]
         # A cached build would be linked to the library of another checkout.
         install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--no-cache"]
-        _run(["env", *variables, *install, "--python", str(folder / "python"), f"uwsgi=={VERSION}"], directory)
+        _run(
+            ["env", *variables, *install, "--python", str(folder / "python"), f"uwsgi=={VERSION}"], directory
+        )
 
     _once(f"uwsgi-{VERSION}-python-{PYTHON}", build)
     return folder

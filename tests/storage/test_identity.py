@@ -229,7 +229,7 @@ def test_no_flipped_bit_makes_another_identity(tmp_path: Path) -> None:
         (tmp_path / FILE_NAME).write_bytes(flipped)
         try:
             found = opened(tmp_path)
-        except (StorageCorrupt, InvalidInput):
+        except StorageCorrupt, InvalidInput:
             continue
         assert (found.disk, found.membership) == (right.disk, right.membership), bytes(flipped)
 

@@ -126,7 +126,7 @@ def judge_damage(real: Real, data: bytes, damaged_at: int, ends: list[int], stat
     real.crash()
     try:
         storage, saved = opened(real)
-    except (StorageCorrupt, InvalidInput, IdentityMismatch):
+    except StorageCorrupt, InvalidInput, IdentityMismatch:
         assert real.file.read_bytes() == data, "nothing is written to a log that is refused"
         return "refused"
     if saved == states[-1]:

@@ -151,7 +151,7 @@ def test_damage_in_any_segment_is_refused(tmp_path: Path) -> None:
             path.write_bytes(flipped)
             try:
                 found = loaded(tmp_path)
-            except (StorageCorrupt, InvalidInput, IdentityMismatch):
+            except StorageCorrupt, InvalidInput, IdentityMismatch:
                 continue
             assert same(found, saved), f"{path.name} offset {offset}"
         path.write_bytes(whole)

@@ -81,7 +81,7 @@ async def one_operation(client: ClusterClient, process: str, asked: Any, recorde
     call_ns = time.monotonic_ns()
     try:
         told = await perform(client, asked)
-    except (EngineUnavailable, Overloaded):
+    except EngineUnavailable, Overloaded:
         told = REFUSED
     except OutcomeUnknown:
         told = UNKNOWN

@@ -85,7 +85,7 @@ def test_every_recipe_is_listed():
     def parameters(value):
         try:
             return inspect.signature(value).parameters
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return {}
 
     found = {

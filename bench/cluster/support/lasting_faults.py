@@ -97,7 +97,7 @@ async def _write_until_done(subject: Subject, former: str) -> float:
     async def attempt() -> None:
         try:
             await subject.write(former)
-        except (EngineUnavailable, OutcomeUnknown, Overloaded, OSError):
+        except EngineUnavailable, OutcomeUnknown, Overloaded, OSError:
             return
         if not done.done():
             done.set_result(time.perf_counter() - began_s)

@@ -212,7 +212,7 @@ class Client:
             raise ClientFailed(f"it did not respond within {RESPONSE_S_MAX:g} s")
         try:
             result, error = self.pipe.recv()
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             raise ClientFailed("its process died") from None
         if error:
             raise ClientFailed(*error)

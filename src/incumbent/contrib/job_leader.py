@@ -236,7 +236,7 @@ class JobLeader:
         portal, cluster = portal_of(self._cluster)
         try:
             queue = portal.call(asyncio.wait_for(cluster.election(self._name).candidates(), term.remaining()))
-        except (IncumbentError, TimeoutError):  # the campaign reports engine errors
+        except IncumbentError, TimeoutError:  # the campaign reports engine errors
             return None
         standbys = (_deployed(each.value) for each in queue if not each.drained)
         return {each.version for each in standbys if each.at > self._deployed.at}
@@ -501,7 +501,7 @@ class JobLeader:
         try:
             identity = json.loads(value)
             application, tasks = identity["application"], set(identity["tasks"])
-        except (ValueError, KeyError, TypeError):  # version 0.2.0 publishes nothing
+        except ValueError, KeyError, TypeError:  # version 0.2.0 publishes nothing
             return None
         if application and self._application and application != self._application:
             return f"{application!r}, not {self._application!r}"
@@ -603,7 +603,7 @@ def _deployed(value: bytes) -> Deployed:
     try:
         at, version = json.loads(value)["deployed"]
         return Deployed(float(at), str(version))
-    except (ValueError, KeyError, TypeError):  # releases before 0.4.0 don't publish it
+    except ValueError, KeyError, TypeError:  # releases before 0.4.0 don't publish it
         return Deployed()
 
 

@@ -52,7 +52,7 @@ class LifespanTask:
         self._is_working = True
         try:
             yield lambda: self.is_stopping
-        except (asyncio.CancelledError, LeadershipLost):
+        except asyncio.CancelledError, LeadershipLost:
             if self.is_stopping:
                 self._cancel()  # or it would campaign again
             raise

@@ -28,7 +28,7 @@ async def claim_joined(engine: Engine, member: Member, cell: str | None) -> tupl
         return member, await engine.claim(member, cell)
     except (EngineUnavailable, Overloaded) as error:
         raise OutcomeUnknown("joined the group, but then the connection to the engine was lost") from error
-    except (MemberGone, SessionGone, IncarnationChanged, OutcomeUnknown):
+    except MemberGone, SessionGone, IncarnationChanged, OutcomeUnknown:
         raise
     except Exception:
         await engine.leave(member)  # no caller knows of this member

@@ -29,7 +29,7 @@ async def has_elections(url: str) -> bool | None:
                 await engine.close()
     except NeverUsed:
         return False
-    except (IncumbentError, TimeoutError):
+    except IncumbentError, TimeoutError:
         return None
 
 

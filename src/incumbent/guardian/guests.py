@@ -101,7 +101,7 @@ class Guests:
     def _accept(self, listener: socket.socket) -> None:
         try:
             link, _ = listener.accept()
-        except (BlockingIOError, ConnectionError):
+        except BlockingIOError, ConnectionError:
             return
         except OSError:  # no descriptor is free
             self._stop_listening()

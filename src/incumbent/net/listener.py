@@ -83,7 +83,7 @@ class StreamListener:
             return
         try:
             sock, address = self._socket.accept()
-        except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+        except BlockingIOError, InterruptedError, ConnectionAbortedError:
             return
         except OSError as error:  # too many open files, as a rule
             logger.warning("cannot accept connections at the moment: %s", error)

@@ -87,7 +87,7 @@ async def change_as_leader(
         while True:
             with suppress(VersionConflict):
                 return await context.ask(attempt)
-    except (NotFirst, MemberGone, IncarnationChanged):
+    except NotFirst, MemberGone, IncarnationChanged:
         # The engine knew first. `Election.run` only campaigns again if the term itself reports the loss.
         # It may only notice with its next renewal, so the wait depends on its own lease.
         wait_s = LOSS_TTLS_MAX * max(term.remaining(), context.outage_s)

@@ -22,6 +22,6 @@ def machine_id(path: Path = MACHINE_ID, namespace: Path = PID_NAMESPACE) -> str:
         if str(namespace.readlink()) != FIRST_PID_NAMESPACE:
             return ""
         text = path.read_text().strip()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     return text if len(text) == 32 and text.isalnum() else ""

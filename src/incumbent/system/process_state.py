@@ -58,7 +58,7 @@ def _state_by_signal_and_proc(pid: int, start_ticks: int | None) -> ProcessState
         os.kill(pid, 0)  # /proc may hide the processes of other users
     except ProcessLookupError:
         return ProcessState.DEAD
-    except (PermissionError, OverflowError):
+    except PermissionError, OverflowError:
         pass
     try:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()

@@ -186,7 +186,7 @@ class Client:
                     tasks.create_task(self.renew(lease))
                     while True:
                         await self.campaign(lease, self.rng.choice(NAMES))
-            except* (SessionGone, IncarnationChanged):
+            except* SessionGone, IncarnationChanged:
                 pass
             if self.lease is not None:  # or a restore rejected the first session
                 self.lease.is_given_up = True

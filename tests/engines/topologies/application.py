@@ -84,7 +84,7 @@ class Application:
                     work(record, finish)
             except incumbent.LeadershipLost:
                 record("lost")
-            except (incumbent.LockTaken, incumbent.EngineUnavailable):
+            except incumbent.LockTaken, incumbent.EngineUnavailable:
                 if not (self._has_client and name == ORDER):
                     raise
             time.sleep(STEP_S)

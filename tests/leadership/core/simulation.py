@@ -216,7 +216,7 @@ class Run:
                         await self._block(client or cluster, name)
             except LeadershipLost as lost:
                 self.seen[lost.reason] += 1
-            except (TimeoutError, EngineUnavailable, LockTaken):
+            except TimeoutError, EngineUnavailable, LockTaken:
                 if cluster._context.closed:
                     return
             await asyncio.sleep(self.rng.expovariate(10))

@@ -171,7 +171,7 @@ async def test_damage_is_detected(tmp_path, fault):
 async def test_sqlite_keeps_no_chunks_in_memory_after_writing_or_reading_them(tmp_path):
     try:
         used = ctypes.CDLL(_sqlite3.__file__).sqlite3_memory_used
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         pytest.skip("this Python does not export SQLite's functions")
     used.restype, payloads = ctypes.c_int64, [b"x" * 10_000] * 200
     with opened(tmp_path) as journal:

@@ -212,7 +212,9 @@ FREE_PORT = {
 def on_supported_pythons(uwsgi_python):
     """The releases' tests started today's source on Python 3.11 to 3.13."""
     return {
-        "run/test_rights.py": {'= "/usr/bin/python3"': '= os.environ.get("PYTHON_FOR_ALL", "/usr/bin/python3")'},
+        "run/test_rights.py": {
+            '= "/usr/bin/python3"': '= os.environ.get("PYTHON_FOR_ALL", "/usr/bin/python3")'
+        },
         "surroundings/programs.py": {
             '("3.12", "3.13", "3.14")': '("3.15",)',
             "_run, conda\n": "_run, conda\nfrom tests.servers.uwsgi import programs as uwsgi_programs\n",
@@ -230,7 +232,13 @@ SET_UPS_SINCE_0_5_0 = {**FENCES, **FREE_PORT, **NEWER_PYTHONS, **on_supported_py
 SET_UPS = {
     "0.3.0": {**FAILING_COMMIT, **FREE_PORT, **on_supported_pythons('"3.13.11"')},
     # The sidecar's tests need an engine that doesn't notice a killed container, and `local://` now does.
-    "0.4.0": {"sidecar/conftest.py": NO_DETECTION, **FENCES, **FREE_PORT, **NEWER_PYTHONS, **on_supported_pythons('"3.13.11"')},
+    "0.4.0": {
+        "sidecar/conftest.py": NO_DETECTION,
+        **FENCES,
+        **FREE_PORT,
+        **NEWER_PYTHONS,
+        **on_supported_pythons('"3.13.11"'),
+    },
     "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **SET_UPS_SINCE_0_5_0},
     "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **SET_UPS_SINCE_0_5_0},
     "0.7.0": SET_UPS_SINCE_0_5_0,

@@ -72,7 +72,7 @@ async def _diagnose(url: str, *, write: bool) -> Diagnosis:
     except TimeoutError as error:
         _print_warnings(examination)
         raise EngineUnavailable(f"the engine was not examined within {TIMEOUT_S:g} s") from error
-    except (EngineUnavailable, OutcomeUnknown):
+    except EngineUnavailable, OutcomeUnknown:
         _print_warnings(examination)
         raise
 

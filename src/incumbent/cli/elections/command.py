@@ -442,7 +442,7 @@ async def open_engine(url: str, timeout_s: float, *, read_only: bool) -> Engine:
 def _user() -> str:
     try:
         return f"{getpass.getuser()}@{socket.gethostname()}"
-    except (KeyError, OSError):  # a uid without a name
+    except KeyError, OSError:  # a uid without a name
         return f"{linux.os.getuid()}@{socket.gethostname()}"
 
 

@@ -204,7 +204,7 @@ class _LeaderScheduler(ReportingScheduler):
         """Keep a stored job's next run time. Otherwise each process that starts would postpone or skip it."""
         try:
             stored = store.lookup_job(job.id)
-        except (LookupError, ImportError, AttributeError):  # its code has moved, so it is simply replaced
+        except LookupError, ImportError, AttributeError:  # its code has moved, so it is simply replaced
             stored = None
         if stored is not None and not hasattr(job, "next_run_time"):
             at = stored.next_run_time

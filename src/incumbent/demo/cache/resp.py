@@ -27,7 +27,7 @@ async def _length(reader: asyncio.StreamReader, mark: bytes, most: int) -> int:
     try:
         line = await reader.readuntil(b"\r\n")
         length = int(line[1:]) if line.startswith(mark) else -1
-    except (ValueError, asyncio.LimitOverrunError):
+    except ValueError, asyncio.LimitOverrunError:
         length = -1
     if not 0 <= length <= most:
         raise CommandRejected(f"ERR Protocol error: expected {mark.decode()} and a length of at most {most}")

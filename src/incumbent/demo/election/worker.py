@@ -124,7 +124,7 @@ class DemoWorker:
         leader = engine.voter.driver.leadership.leader
         try:
             candidates = [candidate_of(entry) for entry in (await engine.roster(ELECTION)).members]
-        except (EngineUnavailable, Overloaded):
+        except EngineUnavailable, Overloaded:
             candidates = []  # no quorum at this moment: asked again
         return {"raft_leader": name_of(leader) if leader else None, "candidates": candidates}
 

@@ -70,7 +70,7 @@ class Relays:
                 )
             finally:
                 inner_writer.transport.abort()
-        except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
+        except OSError, asyncio.IncompleteReadError, asyncio.CancelledError:
             pass  # an end like any other
         finally:
             del self._links[task]

@@ -51,7 +51,7 @@ class UnansweredRequests:
         self._sessions.get(lease, {}).setdefault(group, []).append(sent)
         try:
             yield
-        except (EngineUnavailable, InvalidInput, NotAllowed, Overloaded):
+        except EngineUnavailable, InvalidInput, NotAllowed, Overloaded:
             self.forget(lease, group, (sent,))
             raise
         self.forget(lease, group, (sent,))

@@ -217,7 +217,7 @@ async def _claim_and_fall_silent(lab: Lab, arena: _Arena, engine: Engine) -> Non
     try:
         member = await lab.join(engine, arena.group, ttl=lab.ttl_s)
         claimed = await lab.until_first(engine, member)
-    except (SessionGone, MemberGone):
+    except SessionGone, MemberGone:
         return
     if lab.now_s() - opened_s < lab.ttl_s * 0.9:
         arena.enter(claimed)

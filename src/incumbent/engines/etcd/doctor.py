@@ -118,7 +118,7 @@ async def _told(question: Awaitable[T]) -> T | None:
     """The answer, or None when this etcd cannot answer now, or this user may not ask."""
     try:
         return await question
-    except (NotAllowed, Unsupported, EngineUnavailable, Overloaded, OutcomeUnknown):
+    except NotAllowed, Unsupported, EngineUnavailable, Overloaded, OutcomeUnknown:
         return None
 
 

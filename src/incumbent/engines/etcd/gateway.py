@@ -170,7 +170,7 @@ class Gateway:
         try:
             reply = await client.request("GET", "/version", {}, b"", timeout=timeout_s)
             return str(answer_of(reply.status, reply.body).get("etcdserver", ""))
-        except (EngineUnavailable, OutcomeUnknown, EtcdRefusal):
+        except EngineUnavailable, OutcomeUnknown, EtcdRefusal:
             return ""
 
     @asynccontextmanager

@@ -96,7 +96,7 @@ def answer_of(status: int, content: bytes) -> Json:
     """The decoded answer. Raises EtcdRefusal when it is not a success of an etcd."""
     try:
         told = msgspec.json.decode(content)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         told = None
     if isinstance(told, dict):
         if isinstance(told.get("error"), dict) or (status != 200 and told.get("code") in _GRPC_CODES):

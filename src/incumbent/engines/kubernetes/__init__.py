@@ -28,7 +28,7 @@ def check_driver(settings: tuple[KubernetesSettings, float]) -> None:
     try:
         paths = settings[0].located().kubeconfig.split(os.pathsep)
         contents = [Path(path).read_bytes().strip() for path in paths if path]
-    except (InvalidInput, OSError):
+    except InvalidInput, OSError:
         return  # the kubeconfig may be written before the first connection
     if any(content and not content.startswith(b"{") for content in contents):
         raise Unsupported("a YAML kubeconfig needs PyYAML: pip install pyyaml")

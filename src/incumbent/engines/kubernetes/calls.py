@@ -109,7 +109,7 @@ class Calls:
                 unknown = error
                 report_retry(error)
                 wait_s = UNKNOWN_PAUSE_S
-            except (Conflict, Exists, NotThere):
+            except Conflict, Exists, NotThere:
                 wait_s = backoff.next_s() * self._rng.uniform(0.5, 1.5)
             except (EngineUnavailable, Overloaded) as error:
                 if unknown is not None or leases.wrote:

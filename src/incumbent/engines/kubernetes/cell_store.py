@@ -85,7 +85,7 @@ class CellStore:
             if step.based_on is None:
                 step.based_on = version_of(election)
             raise
-        except (Conflict, NotThere):
+        except Conflict, NotThere:
             step.garbage += [name_of(piece) for piece in prepared.pieces]
             raise Conflict from None
         step.garbage += prepared.replaced

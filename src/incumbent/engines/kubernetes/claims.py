@@ -101,7 +101,7 @@ class Claims:
             if not is_new:
                 await _prevent_skip(leases, me)
             taken = await write(_taken(election or new_election(member.group), me, token, member.group))
-        except (Conflict, Exists, NotThere):
+        except Conflict, Exists, NotThere:
             return None
         if version_of(taken) <= before.revision:  # the server was restored since the informer looked
             await ending.release(leases, taken, me.may_be)
@@ -150,7 +150,7 @@ class Claims:
         try:
             snapshot = await self.groups.settled(leases, member.group, since=version_of(taken))
             _still_there(snapshot, member)
-        except (MemberGone, IncarnationChanged):
+        except MemberGone, IncarnationChanged:
             lost = await leases.find(election_name(member.group))
             if lost is not None:
                 mine = identity(member.id, member.revision)

@@ -118,7 +118,7 @@ class ApiServer:
         sightings.asking(now_ns())
         try:
             reply = await self._http.request(method, target, headers, data, timeout=deadline_s - loop.time())
-        except (EngineUnavailable, OutcomeUnknown):
+        except EngineUnavailable, OutcomeUnknown:
             self.access.distrust()  # a proxy rejects an expired certificate in the TLS handshake
             sightings.failed()
             raise
@@ -350,7 +350,7 @@ class Leases:
         options = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid_of(lease)}}
         try:
             await self._call("delete", "DELETE", self._server.path(name_of(lease)), options, kind="")
-        except (NotThere, Conflict):
+        except NotThere, Conflict:
             return
 
     async def delete_unchanged(self, name: str, uid: str, version: int) -> None:
@@ -380,7 +380,7 @@ class Leases:
                     await self._call(verb, "DELETE", one, kind="")
                 case _:
                     raise AssertionError(verb)
-        except (Conflict, Exists, NotThere, Unsupported):
+        except Conflict, Exists, NotThere, Unsupported:
             pass  # a missing right is refused before that; some admission webhooks do not support dry runs
         except OutcomeUnknown as error:
             raise EngineUnavailable(f"the request to the API server failed: {error}") from error

@@ -53,7 +53,7 @@ async def examine(url: str) -> Examination:
 async def _version(leases: Leases) -> str:
     try:
         return await leases.version()
-    except (NotAllowed, NotThere, EngineUnavailable):
+    except NotAllowed, NotThere, EngineUnavailable:
         return "(unknown version)"
 
 

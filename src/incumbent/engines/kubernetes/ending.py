@@ -175,7 +175,7 @@ async def release(leases: Leases, election: Lease, is_his: Callable[[str], bool]
             await leases.update(released(found, left))
         except Conflict:
             found = await leases.find(name_of(found))
-        except (NotThere, StoreFull):
+        except NotThere, StoreFull:
             return False
         else:
             return True

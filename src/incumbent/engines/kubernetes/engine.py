@@ -333,7 +333,7 @@ class KubernetesEngine(HasOverdueMarks[str]):
                 if answer is None:
                     await self._check_joined(leases, joining, session)
                     answer = await self._claims.by_lists(leases, member, cell, is_new=is_new)
-            except (NotAllowed, Unsupported, IncarnationChanged):
+            except NotAllowed, Unsupported, IncarnationChanged:
                 await leases.delete(joining.made)  # the caller never learns of this member
                 self._has_left(member, joining.session)
                 raise
@@ -380,7 +380,7 @@ class KubernetesEngine(HasOverdueMarks[str]):
                 await self._live_session(leases, session, session_uid_of(lease))
                 marks = {VALUE: encode_value(value), JOINED: str(member.revision)}
                 await leases.update(changed(lease, annotations=marks))
-            except (SessionGone, NotThere):
+            except SessionGone, NotThere:
                 raise member_gone(member) from None
 
         await self._calls.finish(act, one_at_a_time=member.id)

@@ -146,7 +146,7 @@ class ExecPlugin:
     def _parse(self, output: bytes) -> PluginCredential:
         try:
             said = msgspec.json.decode(output, type=_ExecCredential)
-        except (msgspec.DecodeError, ValueError, RecursionError):  # not chained: it may quote a secret
+        except msgspec.DecodeError, ValueError, RecursionError:  # not chained: it may quote a secret
             raise self._unusable("did not print a JSON ExecCredential with a status") from None
         if (said.api_version, said.kind) != (self.api_version, "ExecCredential"):
             problem = (

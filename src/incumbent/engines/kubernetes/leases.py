@@ -340,7 +340,7 @@ def recently_renewed(lease: Lease) -> bool:
     """Whether renewTime is within the Lease's duration of now. It compares two wall clocks: only a hint."""
     try:
         age = datetime.now(UTC) - datetime.fromisoformat(spec(lease, "renewTime"))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return abs(age.total_seconds()) * NS < duration_ns(lease)
 

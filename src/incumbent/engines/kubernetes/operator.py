@@ -32,7 +32,7 @@ async def bump(url: str) -> int:
         for _ in range(ATTEMPTS_MAX):
             try:
                 return await _bump(leases)
-            except (Conflict, Exists):
+            except Conflict, Exists:
                 await sleep(PAUSE_S)
         raise EngineUnavailable("other clients changed the incarnation during each attempt")
     finally:

@@ -284,7 +284,7 @@ class MysqlPool:
             try:
                 async with ResponseTimeout(self.settings.timeout_s / 2):
                     return await attempt()
-            except (OSError, EngineUnavailable):
+            except OSError, EngineUnavailable:
                 continue
         return await last()
 

@@ -50,7 +50,7 @@ class PostgresSweeper:
         self._joining[group] = self._joining.get(group, 0) + 1
         try:
             return await request
-        except (OutcomeUnknown, asyncio.CancelledError):
+        except OutcomeUnknown, asyncio.CancelledError:
             self._keep_mark(group, 0)
             raise
         finally:

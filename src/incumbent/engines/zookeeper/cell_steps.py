@@ -80,7 +80,7 @@ class ZooKeeperCellStep:
         deadline_s = self.store.deadline_s()
         try:
             written = await self._until_decided(deadline_s)
-        except (Exception, asyncio.CancelledError):
+        except Exception, asyncio.CancelledError:
             for path in self._pins:
                 self.store.kazoo.send(commit(("delete", path)), partial(self._unpinned, path))
             raise

@@ -255,13 +255,13 @@ async def _word(settings: ZooKeeperSettings, address: Address, word: bytes) -> s
     try:
         async with asyncio.timeout(ASK_TIMEOUT_S):
             reader, writer = await dial(settings, address)
-    except (EngineUnavailable, TimeoutError):
+    except EngineUnavailable, TimeoutError:
         return None
     try:
         async with asyncio.timeout(ASK_TIMEOUT_S):
             writer.write(word)
             return (await reader.read(ANSWER_BYTES_MAX)).decode(errors="replace")
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return ""
     finally:
         writer.close()

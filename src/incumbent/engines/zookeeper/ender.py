@@ -57,7 +57,7 @@ class ZooKeeperEnder(BaseEnder[ZooKeeperReference, ZooKeeperHosts]):
         try:
             async with asyncio.timeout(ATTEMPT_TIMEOUT_S):
                 return await end_session(reference.settings, address, reference)
-        except (OutcomeUnknown, TimeoutError, EngineUnavailable):
+        except OutcomeUnknown, TimeoutError, EngineUnavailable:
             hosts.failed(address)
             raise
 

@@ -216,7 +216,7 @@ async def _ended(reader: asyncio.StreamReader) -> int:
     while not (attached and closed):
         try:
             frame = await _frame(reader)
-        except (OSError, EOFError):
+        except OSError, EOFError:
             if closed:
                 break
             raise

@@ -267,7 +267,7 @@ class _Joining:
             if requests.idle_groups.joining(group):
                 requests.post(self._container())
             made, *seen = await requests.do(create, *_look(store, group, self.cell))
-        except (EngineUnavailable, Overloaded, NotAllowed):  # not sent, or rejected
+        except EngineUnavailable, Overloaded, NotAllowed:  # not sent, or rejected
             requests.members.release(group)
             raise
         if made.error != wire.OK:
@@ -315,7 +315,7 @@ class _Joining:
         try:
             _check_number(store.settings.layout, member)
             queue = members.queued_nodes(store, as_read(listed))
-        except (Unsupported, NotAllowed):
+        except Unsupported, NotAllowed:
             await self._take_back(requests, member)
             raise
         if any(queued.session == self.reference.session and queued.name != member.id for queued in queue):

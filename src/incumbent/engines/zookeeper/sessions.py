@@ -85,7 +85,7 @@ class ZooKeeperSessions:
         """Find out before any term begins whether the server can renew. Returns False if the session is lost already."""
         try:
             await self.renew(made)
-        except (SessionGone, IncarnationChanged):
+        except SessionGone, IncarnationChanged:
             return False
         except EngineUnavailable as error:
             raise OutcomeUnknown(f"the session was opened, but not confirmed: {error}") from error
@@ -181,7 +181,7 @@ class ZooKeeperSessions:
         asked_after = self._store.history.newest
         try:
             (answer,) = await requests.do(wire.set_data(reference.node, reference.to_store()), anew=True)
-        except (SessionGone, Unsupported):
+        except SessionGone, Unsupported:
             await self.forget(reference.session)
             raise
         self._has_renewed = True

@@ -119,7 +119,7 @@ class TermMonitor:
                     await sleep(LOOK_AGAIN_S_MIN)
                     woken = await watch.wait(min(claim_again_s(rng), math.inf if due is None else due))
                 # A lost session ends the term by itself, with its own reason.
-                except (MemberGone, SessionGone):
+                except MemberGone, SessionGone:
                     return Reason.EVICTED
                 except IncarnationChanged as error:
                     # No remedy is added, because a bump or a takeover ends a term like this too.

@@ -168,7 +168,7 @@ def read_jobs(
                 jobs.append(reader.once_per(once))
             elif cell == SCHEDULER_CELL:
                 jobs += reader.scheduler(msgspec.json.decode(value, type=_SchedulerCell))
-        except (msgspec.DecodeError, UnicodeError):
+        except msgspec.DecodeError, UnicodeError:
             continue
     return tuple(sorted(jobs, key=lambda job: job.name))
 
@@ -177,7 +177,7 @@ def read_run(value: bytes | None) -> Run | None:
     """Any other data counts as no record."""
     try:
         return msgspec.json.decode(value or b"", type=Run)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return None
 
 
@@ -186,7 +186,7 @@ def latest_run(checkpoint: bytes, outcome_cell: bytes | None) -> Run | None:
     try:
         tick = msgspec.json.decode(checkpoint, type=_ScheduleCell)
         token = int(tick.token)
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         return None
     runs = [run for run in (read_run(bytes(tick.run)), read_run(outcome_cell)) if run is not None]
     return max((run for run in runs if int(run.token) >= token), key=lambda run: run.order, default=None)

@@ -48,7 +48,7 @@ async def change_cell(
             return cell
         try:
             (written,) = await engine.write_cells(election, [CellWrite(name, value, cell.version)], None)
-        except (VersionConflict, OutcomeUnknown):
+        except VersionConflict, OutcomeUnknown:
             await backoff.pause()
         else:
             return written

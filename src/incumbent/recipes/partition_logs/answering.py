@@ -150,7 +150,7 @@ class PartitionRequests:
                     await self._partitions.until_named()  # if the lease returns, nothing needs to be repeated
                 self._partitions.check(led.number, led.epoch)
             answer = PartitionAnswer(request.id, _checked(body))
-        except (NotOwner, OutcomeUnknown):
+        except NotOwner, OutcomeUnknown:
             answer = self._redirect(stream, request)
         except Compacted as error:
             answer = BodyRefused(request.id, "offset", str(error), "read from a later offset", compacted=True)

@@ -75,5 +75,5 @@ def code_checksum(machine: type) -> int:
     bases = [one for one in machine.__mro__ if one.__module__.partition(".")[0] not in libraries]
     try:
         return crc32(b"".join(one.__name__.encode() + Path(getfile(one)).read_bytes() for one in bases))
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return 0

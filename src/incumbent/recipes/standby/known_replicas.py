@@ -51,5 +51,5 @@ async def _change(engine: Engine, election: str, change: Callable[[list[str]], l
 def _names(cell: Cell) -> list[str]:
     try:
         return msgspec.json.decode(cell.value or b"[]", type=list[str])
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return []

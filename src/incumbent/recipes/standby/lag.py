@@ -42,6 +42,6 @@ async def read_lag(engine: Engine, election: str, token: int | None) -> dict[str
     """What the active replica with this token has published."""
     try:
         cell = msgspec.json.decode((await engine.read_cell(election, LAG_CELL)).value or b"", type=_LagCell)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return {}
     return cell.records if cell.token == token else {}

@@ -101,7 +101,7 @@ class WholeCandidate:
         try:
             async with campaign as term:
                 await self._lead(term)
-        except (LeadershipLost, BehindAnother):
+        except LeadershipLost, BehindAnother:
             return
         except IncumbentError:
             await asyncio.sleep(THINK_MAX_S)

@@ -333,7 +333,7 @@ class Operator:
         try:
             async with asyncio.timeout(LIMITS.connect_timeout_s):
                 report = await self.inspect(address)
-        except (IncumbentError, TimeoutError):
+        except IncumbentError, TimeoutError:
             return False
         return report.get("leader") is not None
 
