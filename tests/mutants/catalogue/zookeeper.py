@@ -205,7 +205,7 @@ ZOOKEEPER: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a join on ZooKeeper whose response was lost doesn't count toward the session's limit",
         "engines/zookeeper/session_members.py",
-        "except (EngineUnavailable, Overloaded, NotAllowed):",
+        "except EngineUnavailable, Overloaded, NotAllowed:",
         "except IncumbentError:",
         (on_zookeeper("limits.py::test_a_failed_join_counts_only_if_it_may_have_been_done"),),
     ),

@@ -127,8 +127,9 @@ async def _status(election: Election, said: argparse.Namespace) -> CommandOutput
     lines += [*map(job_line, jobs), *recipe.lines]
     if said.values:
         values = await read_values(election._context, election.name)  # noqa: SLF001
-        data["values"] = {name: value.decode(errors="replace") for name, value in values.items()}
-        lines += [f"value {name}: {value}" for name, value in data["values"].items()]
+        texts = {name: value.decode(errors="replace") for name, value in values.items()}
+        data["values"] = texts
+        lines += [f"value {name}: {text}" for name, text in texts.items()]
     return CommandOutput(data | recipe.data, lines, EXIT_NOT_SO if recipe.blocked else 0)
 
 

@@ -15,7 +15,7 @@ from binascii import hexlify
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import repeat
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, TypeAlias
 
 import psycopg
 from psycopg import AsyncClientCursor, AsyncConnection
@@ -77,13 +77,14 @@ class PostgresConnection:
     async def open(cls, settings: PostgresSettings, place: HostParameters) -> PostgresConnection:
         """The caller sets a timeout. Raises EngineUnavailable; NotAllowed and InvalidInput for a permanent refusal."""
         defaults = {"connect_timeout": math.ceil(settings.timeout_s), "password": settings.password.current()}
+        parameters: dict[str, Any] = {**defaults, **settings.parameters, **place}
         try:
             connecting = AsyncConnection.connect(
                 "",
                 autocommit=True,
                 prepare_threshold=None,
                 client_encoding="utf8",
-                **cast(dict[str, Any], {**defaults, **settings.parameters, **place}),
+                **parameters,
             )
             connection = await readiness.on_selector_loop(connecting)
         except psycopg.Error as error:

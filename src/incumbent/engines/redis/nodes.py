@@ -72,7 +72,9 @@ class ClusterNodes:
                 raise InvalidInput("url", str(others[0]), fix)
             if not found(RedisConnection):
                 raise self._failure(attempts)
-            link, self._is_compared = found(RedisConnection)[0], True
+            connections: list[RedisConnection] = found(RedisConnection)
+            link = connections[0]
+            self._is_compared = True
             return link
         finally:
             for attempt in attempts:

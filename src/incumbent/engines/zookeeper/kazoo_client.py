@@ -127,7 +127,7 @@ class _KazooHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo 
     def select(self, readers: list[Any], writers: list[Any], others: list[Any], timeout: float | None) -> Any:
         # kazoo would overlook a response that arrived in one TLS record with the previous one.
         buffered = [each for each in readers if hasattr(each, "pending") and each.pending()]
-        ready = (buffered, [], []) if buffered else super().select(readers, writers, others, timeout)
+        ready: Any = (buffered, [], []) if buffered else super().select(readers, writers, others, timeout)
         if self.reconnect:
             raise kazoo_errors.ConnectionDropped("the server doesn't respond")
         return ready

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import fields
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -57,7 +57,8 @@ def _with(defaults: T, values: dict[str, int]) -> T:
     if unknown:
         names = ", ".join(name.removesuffix("_ns") for name in present)
         raise InvalidInput("command", f"there is no {unknown[0].removesuffix('_ns')!r}", f"one of {names}")
-    return type(defaults)(**(present | values))
+    changed: dict[str, Any] = present | values
+    return type(defaults)(**changed)
 
 
 def _fill(node: StoryNode, log: str | None, term: str | None) -> None:
