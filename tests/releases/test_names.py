@@ -30,7 +30,7 @@ def test_released_names_are_unchanged(version):
 
 
 def test_version_is_not_older_than_the_last_release():
-    assert releases()[:7] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"]
+    assert releases()[:8] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"]
     assert Version(incumbent.__version__) >= Version(releases()[-1])
 
 

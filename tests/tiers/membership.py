@@ -10,7 +10,14 @@ from functools import cache
 import pytest
 from hypothesis import is_hypothesis_test
 
+from tests.releases.trees import releases
 from tests.tiers.engines import WORDS, concerns
+
+
+def before_the_latest(pattern, since):
+    """The pattern for each release but the latest one, which keeps its tier."""
+    return [pattern.format(version) for version in releases(since)[:-1]]
+
 
 TIERS = ("test", "ci", "all")
 SAMPLE = (
@@ -60,7 +67,7 @@ REPEATED = (
     *(f"sim/test_common_predicates.py::*_runs_with_faults[{protocol}]" for protocol in ("paxos", "zab")),
     "sim/test_stories.py::test_a_story_of_raft_ends_alike_on_every_protocol",
     # It runs these with the first and the latest release.
-    *(f"releases/test_stored.py::*[{version}]" for version in ("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0")),
+    *before_the_latest("releases/test_stored.py::*[{}]", since="0.2.0"),
     # These repeat a step for many clients, rounds or generated examples. It runs the rest of their files.
     "engines/postgres/test_urls.py::*_as_in_libpq",
     "engines/records/test_overdue.py::test_a_fleet_looks_no_more_often_",
@@ -185,17 +192,17 @@ DEFERRED = (
     "engines/*[0.3.0]",
     "engines/test_overdue_sessions.py::*_a_marked_holder[*0.5.0]",
     "engines/*[0.4.0]",
-    *(f"releases/test_listing.py::*[{version}" for version in ("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0")),
+    *before_the_latest("releases/test_listing.py::*[{}", since="0.2.0"),
     "releases/test_lock_names_etcd_zookeeper.py::*0.2.0]",
-    *(f"releases/test_mixed.py::*{version}]" for version in ("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0")),
-    *(f"releases/test_mixed_failures.py::*[{version}" for version in ("0.4.0", "0.5.0", "0.6.0")),
-    *(f"releases/test_stored_engines.py::*{version}]" for version in ("0.3.0", "0.4.0", "0.5.0", "0.6.0")),
-    "releases/test_mixed_marks.py::*0.6.0",
-    "releases/test_stored_clocks_and_checksums.py::*0.6.0",
-    *(f"releases/test_stored_extensions.py::*{version}" for version in ("0.5.0", "0.6.0")),
-    *(f"releases/test_stored_failures.py::*{version}" for version in ("0.5.0", "0.6.0")),
-    *(f"releases/test_stored_formats.py::*{version}" for version in ("0.4.0", "0.5.0", "0.6.0")),
-    *(f"releases/test_stored_recipes.py::*{version}" for version in ("0.3.0", "0.4.0", "0.5.0", "0.6.0")),
+    *before_the_latest("releases/test_mixed.py::*{}]", since="0.2.0"),
+    *before_the_latest("releases/test_mixed_failures.py::*[{}", since="0.4.0"),
+    *before_the_latest("releases/test_stored_engines.py::*{}]", since="0.3.0"),
+    *before_the_latest("releases/test_mixed_marks.py::*{}", since="0.6.0"),
+    *before_the_latest("releases/test_stored_clocks_and_checksums.py::*{}", since="0.6.0"),
+    *before_the_latest("releases/test_stored_extensions.py::*{}", since="0.5.0"),
+    *before_the_latest("releases/test_stored_failures.py::*{}", since="0.5.0"),
+    *before_the_latest("releases/test_stored_formats.py::*{}", since="0.4.0"),
+    *before_the_latest("releases/test_stored_recipes.py::*{}", since="0.3.0"),
     # The fault-injection tests run the same demos.
     "recipes/partition_logs/test_message_log.py::test_no_message_is_lost_or_doubled_while_brokers_fail",
     "recipes/partition_logs/test_tutorial.py",

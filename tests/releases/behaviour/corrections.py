@@ -209,17 +209,21 @@ FREE_PORT = {
 }
 
 
+def newer_interpreters(uwsgi_python):
+    return {
+        '("3.12", "3.13", "3.14")': '("3.15",)',
+        "_run, conda\n": "_run, conda\nfrom tests.servers.uwsgi import programs as uwsgi_programs\n",
+        f'conda("uwsgi", "2.0.31", python={uwsgi_python})': "uwsgi_programs()",
+    }
+
+
 def on_supported_pythons(uwsgi_python):
     """The releases' tests started today's source on Python 3.11 to 3.13."""
     return {
         "run/test_rights.py": {
             '= "/usr/bin/python3"': '= os.environ.get("PYTHON_FOR_ALL", "/usr/bin/python3")'
         },
-        "surroundings/programs.py": {
-            '("3.12", "3.13", "3.14")': '("3.15",)',
-            "_run, conda\n": "_run, conda\nfrom tests.servers.uwsgi import programs as uwsgi_programs\n",
-            f'conda("uwsgi", "2.0.31", python={uwsgi_python})': "uwsgi_programs()",
-        },
+        "surroundings/programs.py": newer_interpreters(uwsgi_python),
     }
 
 
@@ -242,6 +246,7 @@ SET_UPS = {
     "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **SET_UPS_SINCE_0_5_0},
     "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **SET_UPS_SINCE_0_5_0},
     "0.7.0": SET_UPS_SINCE_0_5_0,
+    "0.8.0": {**NEWER_PYTHONS, "surroundings/programs.py": newer_interpreters("python")},
 }
 """Like REWORDED, for a test that relied on an internal detail, or on a limit which no longer exists."""
 
