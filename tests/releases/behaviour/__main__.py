@@ -46,6 +46,14 @@ def use_todays_packages(checkout):
         path.write_text(PIN.sub(lambda pin: pins.get(pin[1], pin[0]), path.read_text()))
 
 
+def use_todays_plugins(checkout):
+    """Since 0.8.0 a release loads its own copies of some, which would add the same options."""
+    conftest = checkout / "tests/conftest.py"
+    for plugin in (corrections, failures, pacing, parts):
+        shutil.copy(plugin.__file__, checkout)
+        conftest.write_text(conftest.read_text().replace(f'"{plugin.__name__}",', ""))
+
+
 def prepare(version, checkout, source):
     """Check out the release's tests, manual and examples next to `source`."""
     commit = (RECORDED / version / "commit").read_text().strip()
@@ -61,6 +69,7 @@ def prepare(version, checkout, source):
             assert old in path.read_text(), f"{name} of {version} does not contain {old!r}"
             path.write_text(path.read_text().replace(old, new))
     use_todays_packages(checkout)
+    use_todays_plugins(checkout)
     reduce(version, checkout)
     shutil.rmtree(checkout / "src")
     shutil.copytree(source, checkout / "src")
@@ -68,8 +77,6 @@ def prepare(version, checkout, source):
     shutil.copytree(ROOT / API_SERVER, checkout / API_SERVER, dirs_exist_ok=True)
     for name in TODAYS_SERVERS:
         shutil.copy(ROOT / "tests/servers" / name, checkout / "tests/servers")
-    for plugin in (corrections, failures, pacing, parts):
-        shutil.copy(plugin.__file__, checkout)
 
 
 def list_repeated(version, checkout, source):
