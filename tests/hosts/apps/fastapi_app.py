@@ -7,8 +7,7 @@ import time
 from typing import Annotated
 
 import account
-from anyio import from_thread
-from anyio._backends._asyncio import WorkerThread
+from anyio._backends._asyncio import WorkerThreadPool, _threadpool
 from fastapi import Depends, FastAPI
 from fastapi.responses import PlainTextResponse, StreamingResponse
 
@@ -18,7 +17,7 @@ AFTER_RETIREMENT_S = 0.7
 app = FastAPI(default_response_class=PlainTextResponse)
 
 if os.environ.get("RETIRE_IDLE_THREADS"):
-    WorkerThread.MAX_IDLE_TIME = 0  # instead of 10 seconds
+    _threadpool.max_idle_time = 0  # instead of 10 seconds
 
 
 def holding():
@@ -30,7 +29,7 @@ def holding_in_a_thread_that_retires():
     """If the thread returned to the pool, the next request could keep it alive by waiting for the lock in it."""
     with account.any_form():
         thread = threading.current_thread()
-        from_thread.run_sync(thread.stop)
+        thread.pool = WorkerThreadPool(max_idle_time=0)
         yield thread
 
 

@@ -146,14 +146,19 @@ AFTER_THE_PATCH = {
         "else: post_fork = lambda server, worker: start()"
     )
 }
+# AnyIO's threads now belong to a pool.
+THREAD_POOL = {
+    "import WorkerThread": "import WorkerThreadPool, _threadpool",
+    "WorkerThread.MAX_IDLE_TIME": "_threadpool.max_idle_time",
+}
 # A route holds the lock until a pool's thread ends, and the next request could wait for the lock in that very thread.
 RETIRING_THREAD = {
     "hosts/apps/fastapi_app.py": {
-        "from fastapi import ": "from anyio import from_thread\nfrom fastapi import ",
+        **THREAD_POOL,
         "def holding():": (
             "def retiring():\n"
             "    with account.lock.hold():\n"
-            "        from_thread.run_sync(threading.current_thread().stop)\n"
+            "        threading.current_thread().pool = WorkerThreadPool(max_idle_time=0)\n"
             "        yield threading.current_thread()\n"
             "def holding():"
         ),
@@ -232,7 +237,22 @@ NEWER_PYTHONS = {
     # As the manual says, this set-up can crash a worker. It only worked up to Python 3.12.
     "hosts/test_hosts.py": {'"fork-used": ((), "1"),': ""},
 }
-SET_UPS_SINCE_0_5_0 = {**FENCES, **FREE_PORT, **NEWER_PYTHONS, **on_supported_pythons("python")}
+NEWER_ANYIO = {
+    "hosts/apps/fastapi_app.py": {
+        **THREAD_POOL,
+        "from_thread.run_sync(thread.stop)": "thread.pool = WorkerThreadPool(max_idle_time=0)",
+    }
+}
+# Python now calls this function with two arguments.
+PIDFD_FLAGS = {"run/test_able_to_work.py": {"def fail(_): raise": "def fail(*_): raise"}}
+SET_UPS_SINCE_0_5_0 = {
+    **FENCES,
+    **FREE_PORT,
+    **NEWER_ANYIO,
+    **NEWER_PYTHONS,
+    **PIDFD_FLAGS,
+    **on_supported_pythons("python"),
+}
 SET_UPS = {
     "0.3.0": {**FAILING_COMMIT, **FREE_PORT, **on_supported_pythons('"3.13.11"')},
     # The sidecar's tests need an engine that doesn't notice a killed container, and `local://` now does.
@@ -241,12 +261,13 @@ SET_UPS = {
         **FENCES,
         **FREE_PORT,
         **NEWER_PYTHONS,
+        **PIDFD_FLAGS,
         **on_supported_pythons('"3.13.11"'),
     },
     "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **SET_UPS_SINCE_0_5_0},
     "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **SET_UPS_SINCE_0_5_0},
     "0.7.0": SET_UPS_SINCE_0_5_0,
-    "0.8.0": {**NEWER_PYTHONS, "surroundings/programs.py": newer_interpreters("python")},
+    "0.8.0": {**NEWER_ANYIO, **NEWER_PYTHONS, "surroundings/programs.py": newer_interpreters("python")},
 }
 """Like REWORDED, for a test that relied on an internal detail, or on a limit which no longer exists."""
 
