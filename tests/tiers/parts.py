@@ -56,8 +56,14 @@ def settled_in(report):
         return
     for case in ET.parse(report).iter("testcase"):
         if is_settled(case):
-            file = case.get("classname", "").replace(".", "/")
-            yield f"{file}.py::{case.get('name')}"
+            yield f"{case.get('classname')}.{case.get('name')}"
+
+
+def name_in_reports(item):
+    """A report separates folders, the file, classes and the test by dots."""
+    path, bracket, parameters = item.nodeid.partition("[")
+    dotted = path.replace(".py::", ".").replace("::", ".").replace("/", ".")
+    return dotted + bracket + parameters
 
 
 def pytest_collection_modifyitems(config, items):
@@ -67,7 +73,7 @@ def pytest_collection_modifyitems(config, items):
     others = []
     for item in items:
         is_in_part = part is None or part.has(unit_of(item))
-        if is_in_part and item.nodeid not in settled:
+        if is_in_part and name_in_reports(item) not in settled:
             selected.append(item)
         else:
             others.append(item)

@@ -155,8 +155,9 @@ def test_alone(number):
     if number == 3:
         pytest.skip()
 
-@pytest.mark.parametrize("number", range(20))
-def test_shared(server, number): ...
+class TestServer:
+    @pytest.mark.parametrize("number", range(20))
+    def test_shared(self, server, number): ...
 """
 
 
