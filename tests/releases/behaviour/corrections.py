@@ -254,7 +254,7 @@ SET_UPS_SINCE_0_5_0 = {
     **on_supported_pythons("python"),
 }
 SET_UPS = {
-    "0.3.0": {**FAILING_COMMIT, **FREE_PORT, **on_supported_pythons('"3.13.11"')},
+    "0.3.0": {**FAILING_COMMIT, **FREE_PORT, **PIDFD_FLAGS, **on_supported_pythons('"3.13.11"')},
     # The sidecar's tests need an engine that doesn't notice a killed container, and `local://` now does.
     "0.4.0": {
         "sidecar/conftest.py": NO_DETECTION,
