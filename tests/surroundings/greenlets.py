@@ -31,6 +31,7 @@ from functools import partial
 
 import incumbent.blocking
 from incumbent.recipes.blocking import Lock
+from incumbent.system import native
 from incumbent.system.background import BackgroundLoop, BackgroundThread, new_inbox
 from incumbent.system.native import ThreadOrGreenlet
 
@@ -416,6 +417,19 @@ def is_stuck_waiting():
 
 def is_stuck_computing():
     _is_stuck("raise", compute)
+
+
+def leaves_no_finalizer_to_the_main_thread():
+    """One that ran there just after the log's thread had ended would swallow the exception of `on_stuck`."""
+    called = []
+    thread = BackgroundThread("short", partial(native.sleep, 0.1))
+    sys.setprofile(lambda frame, event, _: event == "call" and called.append(frame.f_code.co_qualname))
+    end_s = time.monotonic() + 1
+    while time.monotonic() < end_s:
+        pass
+    sys.setprofile(None)
+    thread.join()
+    assert called == [], called
 
 
 def reports_how_work_ended():

@@ -83,6 +83,11 @@ def test_a_patched_program(url, program):
     passes(program, url)
 
 
+@SLOW
+def test_a_background_thread_that_ends_runs_no_finalizer_in_the_main_thread(url):
+    passes("leaves_no_finalizer_to_the_main_thread", url)
+
+
 @pytest.mark.timing
 def test_a_greenlet_that_computes_and_logs_keeps_its_lease(url):
     passes("hogs_while_logging", url)

@@ -101,9 +101,15 @@ def start_thread(name: str, target: Callable[[], object]) -> None:
         finally:
             if _existing_hub() is not None:
                 _destroy_hub()
+            _unlist_this_thread()
 
     _adapt()
     original("_thread", "start_new_thread")(run, ())
+
+
+def _unlist_this_thread() -> None:
+    """gevent would do this in a finalizer in the main thread, which could swallow the exception of `on_stuck`."""
+    threading._active.pop(threading.get_ident(), None)  # type: ignore[attr-defined]  # noqa: SLF001
 
 
 def hub_selector() -> selectors.BaseSelector:
