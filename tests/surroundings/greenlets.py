@@ -420,10 +420,15 @@ def is_stuck_computing():
 
 
 def leaves_no_finalizer_to_the_main_thread():
-    """One that ran there just after the log's thread had ended would swallow the exception of `on_stuck`."""
+    """A finalizer that runs there when a thread has ended can swallow the exception of `on_stuck`."""
     called = []
+
+    def record_call(frame, event, _):
+        if event == "call":
+            called.append(frame.f_code.co_qualname)
+
     thread = BackgroundThread("short", partial(native.sleep, 0.1))
-    sys.setprofile(lambda frame, event, _: event == "call" and called.append(frame.f_code.co_qualname))
+    sys.setprofile(record_call)
     end_s = time.monotonic() + 1
     while time.monotonic() < end_s:
         pass
