@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from incumbent.consensus.api import Role, Timing
-from incumbent.ids import DEFAULT_PROTOCOL, name_of
+from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.net.address import Address
 from incumbent.net.tls import TlsFiles
 from incumbent.node.limits import Limits
@@ -108,8 +108,9 @@ class Cluster:
         """The name of the leader, once one serves and every running voter agrees."""
 
         def agreed() -> bool:
+            leaders = self.leaders()
             known = {v.driver.leadership.leader for v in self.voters.values()}
-            return len(self.leaders()) == 1 and {name_of(k) for k in known if k} == set(self.leaders())
+            return len(leaders) == 1 and known == {self.voters[leaders[0]].me}
 
         await until(lambda: agreed() and self.no_candidates())
         return self.leaders()[0]

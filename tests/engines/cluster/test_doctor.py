@@ -3,7 +3,7 @@
 import asyncio
 import json
 import time
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -15,7 +15,6 @@ from incumbent.engines.examination import Examination, Finding, Severity
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
 from incumbent.kv.api import PutKey
 from incumbent.net.address import show_address
-from incumbent.voter.transport.network import Network
 from tests.voter.cluster import STEADY, campaign_now, cluster, until
 from tests.voter.test_slow_disks import hanging_disks
 
@@ -31,14 +30,9 @@ def reports(leader="a.1", **slowest_s):
 
 
 def partition(monkeypatch, voter):
-    """Drop the messages between this voter and the others. Operators still reach it."""
-    send = Network.send
-
-    def send_among_the_others(network, envelopes):
-        if network is not voter._network:
-            send(network, [(to, message) for to, message in envelopes if to != voter.me])
-
-    monkeypatch.setattr(Network, "send", send_among_the_others)
+    """Drop the messages between this voter and the others, also those under way. Operators still reach it."""
+    monkeypatch.setattr(voter._network, "send", Mock())
+    monkeypatch.setattr(voter._network, "_on_message", Mock())
 
 
 def url_of(nodes):
