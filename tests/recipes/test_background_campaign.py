@@ -50,7 +50,7 @@ def test_async_code_can_start_and_stop_a_campaign(run, other):
 def test_closing_the_cluster_ends_its_campaigns_without_a_warning(run, cluster, other, caplog):
     async def main(cluster):
         campaigns = [BackgroundCampaign(cluster.election("e")).start() for _ in range(2)]
-        await lab.until(lambda: campaigns[0].is_leader)
+        await lab.until(lambda: any(campaign.is_leader for campaign in campaigns))
 
     run(main)
     cluster.close()

@@ -165,7 +165,13 @@ RETIRING_THREAD = {
         "Thread, Depends(holding)]": "Thread, Depends(retiring)]",
     }
 }
-SINCE_0_5_0 = {"guardian/sidecar/test_frameworks.py": AFTER_THE_PATCH}
+# `start()` returns before the campaign has joined the queue, so the second of two can win.
+EITHER_CAMPAIGN = {
+    "recipes/test_background_campaign.py": {
+        "campaigns[0].is_leader": "any(campaign.is_leader for campaign in campaigns)"
+    }
+}
+SINCE_0_5_0 = {"guardian/sidecar/test_frameworks.py": AFTER_THE_PATCH, **EITHER_CAMPAIGN}
 RACES = {
     # A busy machine needs more than 50 ms to fill the second slot.
     "0.3.0": {
@@ -190,6 +196,7 @@ RACES = {
     "0.5.0": {**IN_THE_QUEUE, **SINCE_0_5_0},
     "0.6.0": {**IN_THE_QUEUE, **SINCE_0_5_0},
     "0.7.0": SINCE_0_5_0,
+    "0.8.0": EITHER_CAMPAIGN,
 }
 """Like REWORDED, for the set-up of a test that depends on timing."""
 
