@@ -226,6 +226,35 @@ def test_leadership_is_handed_over_without_an_election_timeout() -> None:
     assert put(cluster, one, b"y") == [b"x", b"y"]
 
 
+@pytest.mark.parametrize("slowest", ["leader", "target", "other"])
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_transfer_during_a_write_succeeds_whichever_disk_is_slowest(slowest, is_committed) -> None:
+    cluster, leader, target, other = started()
+    name = {"leader": leader, "target": target, "other": other}[slowest]
+    cluster.disks[name].write_ns = 10 * MS
+    cluster.ask(leader, Proposed, b"x")
+    if is_committed:
+        cluster.run(lambda: any(cluster.machines().values()))
+    done(cluster.outcome(leader, TransferRequested, target))
+    assert cluster.leader() == target
+    assert put(cluster, target, b"y") == [b"x", b"y"]
+
+
+def test_a_transfer_to_a_voter_that_needs_a_snapshot_succeeds() -> None:
+    cluster = Cluster([A, B, C], limits=ReplicaLimits(compaction_tail=1))
+    cluster.crash(A)
+    leader = cluster.leader()
+    put(cluster, leader, b"x")
+    put(cluster, leader, b"y")
+    cluster.take_snapshot(leader)
+    cluster.rest(100 * MS)
+    cluster.start(A)
+    done(cluster.outcome(leader, TransferRequested, A))
+    assert cluster.disks[A].snapshot is not None
+    assert cluster.leader() == A
+    assert put(cluster, A, b"z") == [b"x", b"y", b"z"]
+
+
 def test_reads_go_on_while_leadership_is_handed_over_and_proposals_resume_when_it_fails() -> None:
     cluster, leader, one, _ = started()
     cluster.crash(one)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tests.mutants.mutant import FIVE, TOLD, Mutant
+from tests.mutants.mutant import FIVE, TOLD, Mutant, suite
 
 TRANSFER: Final = "consensus/leader_log/transfer.py"
 
@@ -62,5 +62,12 @@ TRANSFERS: Final[tuple[Mutant, ...]] = (
         "",
         TOLD,
         promises=("P43",),
+    ),
+    Mutant(
+        "paxos: a target that accepts the last value after it was chosen is never asked to take over",
+        "consensus/paxos/proposer.py",
+        "was_chosen = message.index <= state.commit",
+        "was_chosen = False",
+        (suite("tests/consensus/test_stranger.py"),),
     ),
 )

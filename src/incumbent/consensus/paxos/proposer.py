@@ -57,7 +57,10 @@ def on_accepted(state: PaxosState, sender: NodeId, message: Accepted) -> None:
             state.note(PaxosNote.GAP_FOUND, acceptor=sender, at=gap)
             progress.back_to(gap)
     if news:
+        was_chosen = message.index <= state.commit
         learn_chosen(state)
+        if was_chosen and state.transfer is not None and state.transfer.to == sender:
+            _continue_transfer(state)  # the others were faster, so nothing more will be chosen
 
 
 def learn_chosen(state: PaxosState) -> None:
@@ -81,6 +84,11 @@ def learn_chosen(state: PaxosState) -> None:
     _complete_change(state)
     if state.membership is not counted and state.role is Role.LEADER:
         learn_chosen(state)  # other voters count from here on, and their answers may be here already
+    _continue_transfer(state)
+
+
+def _continue_transfer(state: PaxosState) -> None:
+    """Ask the target of a transfer to take over, once every value is chosen and it has accepted them all."""
     if (
         state.transfer is not None
         and state.commit == state.log.last_index
