@@ -152,14 +152,15 @@ def test_a_program_that_exits_while_a_dropped_cluster_closes_waits_for_it(url):
 @pytest.mark.slow
 def test_a_lock_that_was_entered_on_a_dropped_cluster_stays_held(url):
     program = f"""if True:
-        import gc, sys, time
+        import gc, os, sys, time
         from incumbent.blocking import connect
         from incumbent.recipes import Lock
         term = Lock(connect(sys.argv[1], ttl=30), "l").hold().__enter__()
         gc.collect()
         time.sleep({SETTLE_S})
         with Lock(connect(sys.argv[1], ttl=30), "l").try_hold(0) as other:
-            print(term.is_valid, other)
+            print(term.is_valid, other, flush=True)
+        os._exit(0)  # a slow exit would log that the first block was never left
     """
     assert run(program, url) == (0, "True None\n")
 
