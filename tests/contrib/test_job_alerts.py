@@ -22,6 +22,8 @@ pytestmark = pytest.mark.slow
 
 PROGRAM = Path(__file__).parent / "programs" / "metered_jobs.py"
 HEALTHY = "schedule/healthy"
+START_S = 15
+"""A new schedule begins after its first leader is elected, and a worker on a busy machine has needed 9 s for that."""
 
 
 class Host:
@@ -92,7 +94,7 @@ def test_only_the_leading_worker_of_a_shared_directory_exports_a_failing_job(tmp
     def failing(host):
         return host.value("job_failing", "schedule/raises", job_id="")
 
-    due = str(round(time.time()) + 6)
+    due = str(round(time.time()) + START_S)
     with ExitStack() as stack:
         first = Host(stack, tmp_path / "first")
         second = Host(stack, tmp_path / "second")

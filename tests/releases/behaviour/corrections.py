@@ -171,6 +171,8 @@ EITHER_CAMPAIGN = {
         "campaigns[0].is_leader": "any(campaign.is_leader for campaign in campaigns)"
     }
 }
+# A worker on a busy machine starts after its job was due.
+LATER_JOB = {"contrib/test_job_alerts.py": {"time.time()) + 6": "time.time()) + 15"}}
 SINCE_0_5_0 = {"guardian/sidecar/test_frameworks.py": AFTER_THE_PATCH, **EITHER_CAMPAIGN}
 RACES = {
     # A busy machine needs more than 50 ms to fill the second slot.
@@ -196,7 +198,7 @@ RACES = {
     "0.5.0": {**IN_THE_QUEUE, **SINCE_0_5_0},
     "0.6.0": {**IN_THE_QUEUE, **SINCE_0_5_0},
     "0.7.0": SINCE_0_5_0,
-    "0.8.0": EITHER_CAMPAIGN,
+    "0.8.0": {**EITHER_CAMPAIGN, **LATER_JOB},
 }
 """Like REWORDED, for the set-up of a test that depends on timing."""
 
