@@ -57,7 +57,9 @@ def setting(server, name, value):
 
 
 def connections(server, user):
-    return server.ask("SELECT id FROM information_schema.processlist WHERE user = %s", user)
+    """Without the killed ones, which MySQL 8.0.19 sometimes lists for minutes."""
+    query = "SELECT id FROM information_schema.processlist WHERE user = %s AND command != 'Killed'"
+    return server.ask(query, user)
 
 
 @pytest.mark.parametrize(
