@@ -6,7 +6,7 @@ import pytest
 
 from incumbent.errors import Compacted
 from tests.recipes.partition_logs.nodes import append, call, running
-from tests.releases import formats, systems
+from tests.releases import formats, outcomes, systems
 from tests.releases.processes import free_address, held
 from tests.releases.test_stored_recipes import restart_and_write
 from tests.releases.trees import releases, unpack
@@ -70,3 +70,10 @@ async def test_last_runs_are_listed_and_once_per_continues_from_them(version, tm
     ((_, last_ms, next_ms, _),) = stored["once"]
     assert await formats.run_once_per(directory, last_ms / 1000 + 60) == 75
     assert await formats.run_once_per(directory, next_ms / 1000) == 7
+
+
+@pytest.mark.parametrize("version", releases("0.8.0"))
+async def test_runs_keep_their_outcomes_errors_and_durations(version, tmp_path):
+    stored = unpack(version, "outcomes", tmp_path)
+    assert {job: facts[0] for job, facts in stored.items()} == outcomes.OUTCOMES
+    assert await outcomes.read_outcomes(tmp_path / "data") == stored
