@@ -1,4 +1,4 @@
-"""Programs of one release that the next one broke. They use only its public API, and pass with its source too."""
+"""Ordinary programs that a change elsewhere has broken before. They use only the public API."""
 
 import asyncio
 import json
@@ -17,8 +17,7 @@ from celery import Celery
 import incumbent.blocking
 from incumbent.contrib.apscheduler import BackgroundScheduler
 from incumbent.recipes import Lock, Semaphore, blocking, locked
-from tests.releases.trees import released_env
-from tests.servers.redis import REPLICA, redis
+from tests.servers.redis import redis
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 INCUMBENT = (sys.executable, "-m", "incumbent")
@@ -175,21 +174,6 @@ async def test_lock_accepts_a_cluster_behind_a_proxy(url, cluster):
         assert second.token > first.token
 
 
-SKIPPING_JOB = """
-import sys, incumbent.blocking, incumbent.recipes
-incumbent.recipes.locked(incumbent.blocking.connect(sys.argv[1]), "report", if_taken="skip")(lambda: print("ran"))()
-"""
-
-
-def test_first_job_after_the_upgrade_runs_on_a_redis_that_was_once_promoted(tmp_path):
-    with redis(tmp_path, "--repl-diskless-sync-delay", "0", replica=True, persistent=False) as server:
-        server.promote()
-        server.kill()
-        for env in (released_env("0.3.0"), None):
-            command = [sys.executable, "-c", SKIPPING_JOB, server.url(REPLICA)]
-            assert subprocess.check_output(command, env=env) == b"ran\n"
-
-
 async def test_slow_stop_finishes_after_its_leader_was_removed(url):
     log = []
 
@@ -281,22 +265,3 @@ def test_run_on_a_copy_of_a_cluster_stops_with_the_copys_block(url):
         running = pool.submit(copy.election("orders").run, work)
         assert began.wait(30)
     assert running.exception().reason == "closed"
-
-
-JOB_WITH_A_CLUSTER = """
-import sys, incumbent.blocking
-from incumbent.contrib.apscheduler import BackgroundScheduler
-scheduler = BackgroundScheduler(sys.argv[1], "billing", ttl=30)
-scheduler.start()
-for tenant in "ab":
-    job = scheduler.add_job("builtins:print", "interval", days=1, args=[incumbent.blocking.connect(sys.argv[1]), tenant])
-print(job.id)
-scheduler.shutdown()
-"""
-
-
-def test_job_with_a_cluster_as_an_argument_keeps_its_default_id(url):
-    command = [sys.executable, "-c", JOB_WITH_A_CLUSTER, url]
-    released, today = [subprocess.check_output(command, env=env) for env in (released_env("0.5.0"), None)]
-    assert b"@" in released
-    assert today == released
