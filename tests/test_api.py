@@ -121,8 +121,7 @@ def test_lazy_exports_match_what_type_checkers_see(module: ModuleType) -> None:
 def test_exports_show_a_public_path(module: ModuleType) -> None:
     for value in exports(module):
         if isinstance(value, type) or inspect.isfunction(value):
-            home = "incumbent.recipes.ticks" if value is incumbent.Tick else module.__name__
-            assert value.__module__ in (home, "incumbent.errors")
+            assert value.__module__ in (module.__name__, "incumbent.errors")
             assert pickle.loads(pickle.dumps(value)) is value
 
 
@@ -363,7 +362,7 @@ def test_importing_loads_three_modules_and_runs_little_code():
     path = f"import sys; sys.path[0] = {str(Path(incumbent.__file__).parents[1])!r}"
     output = subprocess.check_output([sys.executable, "-S", "-c", path + TRACED_IMPORT], text=True)
     modules, lines = ast.literal_eval(output)
-    assert modules == ["incumbent", "incumbent._moved", "incumbent.errors"]
+    assert modules == ["incumbent", "incumbent.errors"]
     assert 0 < lines <= IMPORT_LINES_MAX
 
 

@@ -63,7 +63,7 @@ IMPURE_MODULES = {
 IMPURE_CALLS = {"open", "print", "input", "__import__", "exec", "eval"}
 
 # The faces at the top may import everything; the package's own page re-exports the public names.
-FACES = {"__init__", "_moved", "blocking"}
+FACES = {"__init__", "blocking"}
 
 
 def layer_of(path: Path, root: Path) -> str:

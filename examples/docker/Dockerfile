@@ -4,7 +4,6 @@ FROM python:3.15-slim
 
 COPY pyproject.toml README.md LICENSE /tmp/incumbent/
 COPY src /tmp/incumbent/src
-COPY stubs /tmp/incumbent/stubs
 
 # Add the extra of your engine if it has one, as in "/tmp/incumbent[postgres]".
 RUN pip install --no-cache-dir /tmp/incumbent && rm -r /tmp/incumbent

@@ -19,7 +19,6 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any
 
-from incumbent import _moved
 from incumbent.errors import (
     EngineError,
     EngineUnavailable,
@@ -71,8 +70,6 @@ if TYPE_CHECKING:
     from incumbent.recipes.ticks import Tick
 
 __version__ = "0.9.0.dev0"
-
-_moved.install()
 
 __all__ = [
     "UNKNOWN",
@@ -174,7 +171,7 @@ _HOMES = {
     "Successor": "leadership.state.control",
     "Term": "leadership.term",
     "TermEvent": "leadership.events",
-    "Tick": "recipes",
+    "Tick": "recipes.ticks",
     "TimeDelta": "durations",
     "TlsFiles": "net.tls",
     "UNKNOWN": "leadership.reports.leader",
@@ -189,9 +186,7 @@ def _set_public_paths() -> None:
     """Give every export that is loaded by now its public path, including those that a program receives and never imports."""
     from incumbent._public import set_public_module
 
-    # A recipe's class keeps its own path, because earlier releases look there when they unpickle it.
-    own = {name: home for name, home in _HOMES.items() if home != "recipes"}
-    loaded = (getattr(sys.modules.get(f"{__name__}.{home}"), name, None) for name, home in own.items())
+    loaded = (getattr(sys.modules.get(f"{__name__}.{home}"), name, None) for name, home in _HOMES.items())
     set_public_module(__name__, loaded)
 
 

@@ -33,8 +33,8 @@ from incumbent.consensus.api import (
     Timing,
     TransferRequested,
 )
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.protocols import protocol_named
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.consensus.raft.replica import Raft
 from incumbent.consensus.raft.state import RaftState
 from incumbent.ids import Index, NodeId, RequestId, Term

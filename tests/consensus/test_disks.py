@@ -6,9 +6,9 @@ import pytest
 
 from incumbent.consensus.api import DeadlinePassed, Proposed, Received, Role, TransferRequested
 from incumbent.consensus.leader_log.messages import TimeoutNow
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.leader_log.state import SLOW_WRITES_MAX_NS
 from incumbent.consensus.raft.messages import AppendReply, HeartbeatReply
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.ids import Index, NodeId, RequestId, Term
 from tests.consensus.script import TIMING, Script
 

@@ -11,6 +11,7 @@ from incumbent.consensus.leader_log.campaigns import (
     PARKING_MIN_NS,
     RANK_STEP_MIN_NS,
 )
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import (
     Append,
     AppendReply,
@@ -22,7 +23,6 @@ from incumbent.consensus.raft.messages import (
     VoteReply,
     decode_hard_state,
 )
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.ids import Index, NodeId, RequestId, Term
 from tests.consensus.script import MS, TIMING, Script
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from incumbent.consensus.api import DeadlinePassed, Membership, Received, Role
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.leader_log.progress import Mode
 from incumbent.consensus.quorum import VoteResult, reached, vote_result
 from incumbent.consensus.raft.messages import (
@@ -16,7 +17,6 @@ from incumbent.consensus.raft.messages import (
     Vote,
     VoteReply,
 )
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.ids import Index, NodeId, Term
 from tests.consensus.script import TIMING, Script, ids
 

@@ -16,6 +16,7 @@ from incumbent.consensus.api import (
     ReplicaLimits,
     Timing,
 )
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import (
     Append,
     AppendReply,
@@ -27,7 +28,6 @@ from incumbent.consensus.raft.messages import (
     Vote,
     VoteReply,
 )
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.ids import Index, NodeId, RequestId, Term
 from tests.consensus.script import TIMING, Script, entries, ids
 

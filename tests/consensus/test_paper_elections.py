@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from incumbent.consensus.api import DeadlinePassed, Received, Role
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import (
     Append,
     AppendReply,
@@ -16,7 +17,6 @@ from incumbent.consensus.raft.messages import (
     VoteReply,
     decode_hard_state,
 )
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.ids import Index, NodeId, Term
 from tests.consensus.script import TIMING, Script
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from incumbent.consensus.api import DeadlinePassed, Proposed, Received, ReplicaLimits, Role
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import (
     Append,
     AppendReply,
@@ -17,7 +18,6 @@ from incumbent.consensus.raft.messages import (
     Vote,
     VoteReply,
 )
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.ids import Index, NodeId, RequestId, Term
 from tests.consensus.script import LIMITS, TIMING, Script, entries
 

@@ -6,6 +6,7 @@ import pytest
 
 from incumbent.consensus import reads
 from incumbent.consensus.api import Membership, ReadReady, ReadRequested, Received
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import (
     Append,
     Heartbeat,
@@ -15,7 +16,6 @@ from incumbent.consensus.raft.messages import (
     Vote,
     VoteReply,
 )
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.consensus.reads import ROUNDS_OPEN_MAX, ReadRounds
 from incumbent.ids import Index, NodeId, RequestId, Term
 from tests.consensus.script import TIMING, Script

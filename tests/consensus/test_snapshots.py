@@ -7,6 +7,7 @@ import zlib
 import pytest
 
 from incumbent.consensus.api import DeadlinePassed, LogEntry, Membership, Received, ReplicaLimits, Role
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import (
     Append,
     AppendReply,
@@ -15,7 +16,6 @@ from incumbent.consensus.raft.messages import (
     InstallSnapshotReply,
     encode_membership,
 )
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.ids import Index, NodeId, Term
 from tests.consensus.script import TIMING, Script, Wire, ids
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from incumbent.consensus.api import DeadlinePassed, Received, ReplicaRefusedReason, Role, Timing
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import Append, TimeoutNow
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.ids import NodeId, Term
 from tests.consensus.script import TIMING, Script
 

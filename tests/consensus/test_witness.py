@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from incumbent.consensus.api import DeadlinePassed, Membership, Proposed, ReplicaLimits, Role
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply, Vote
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.ids import RequestId
 from tests.consensus.script import TIMING, Script, ids
 

@@ -41,15 +41,10 @@ def test_invalid_options(scheme, query):
         READERS.get(scheme, registry.check_url)(f"{scheme}://h:1?{query}")
 
 
-@pytest.mark.parametrize("scheme", ["etcd", "zookeeper", "cluster"])
+@pytest.mark.parametrize("scheme", ["etcd", "zookeeper", "cluster", "redis"])
 def test_a_key_needs_a_certificate(scheme):
     with pytest.raises(InvalidInput, match="^tls_certificate: is missing"):
         READERS.get(scheme, registry.check_url)(f"{scheme}://h:1?tls_key=k")
-
-
-def test_redis_only_warns_about_a_lone_key_because_released_urls_have_one(caplog):
-    assert RedisSettings.parse("redis://h?tls_key=k").tls == ClientTls()
-    assert "tls_key is ignored" in caplog.text
 
 
 def test_a_cluster_needs_its_own_certificates():

@@ -190,7 +190,7 @@ def test_too_many_drained_are_refused() -> None:
         with pytest.raises(InvalidInput, match="undrain others"):
             await operations.drain("a")
         with pytest.raises(InvalidInput, match="reason"):
-            await operations.pause(why="x" * 201)
+            await operations.pause(reason="x" * 201)
         assert t.leading == ["a"]
 
     play(story, "a")

@@ -123,7 +123,7 @@ async def test_leadership_is_handed_over_past_others(team: Team) -> None:
 async def test_a_pause_keeps_everybody_out(team: Team) -> None:
     """P36, P42: the queue is kept, observers see no leader, and resuming wakes the first candidate."""
     operations = team.elections["d"].operations
-    await operations.pause(why="disks")
+    await operations.pause(reason="disks")
     assert team.leading == ["a"]
     team.tasks["a"].cancel()
     await team.until_members("b", "c")

@@ -14,8 +14,8 @@ from pathlib import Path
 from unittest import mock
 
 from incumbent.errors import NotOwner
+from incumbent.recipes import KeyRouter
 from incumbent.recipes.cache_ring import CacheRing
-from incumbent.recipes.key_router import KeyRouter
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
 from incumbent.recipes.standby import Standby, StandbyClient
 from tests.releases.processes import WAIT_S, background, held, until

@@ -128,7 +128,7 @@ async def write_state(url):
         await lead_once(url, candidate)
     async with connect(url) as cluster, connect(url) as other:
         await cluster.election(ELECTION).operations.drain("c")
-        await cluster.election("paused").operations.pause(by="operator", why="upgrade")
+        await cluster.election("paused").operations.pause(by="operator", reason="upgrade")
         for name, value in CELLS.items():
             for each in (b"first version", value):
                 await cluster.engine.write_cells("cells", [CellWrite(name, each, None)], None)

@@ -30,10 +30,10 @@ import incumbent.fencing.files
 import incumbent.fencing.postgres
 import incumbent.fencing.redis
 import incumbent.fencing.sqlite
+from incumbent import Leader
 from incumbent.cli import main
 from incumbent.engines.conformance.odd_names import ODD, REFUSED, odd_names
 from incumbent.errors import EngineUnavailable, InvalidInput
-from incumbent.leadership.roll import Leader
 from incumbent.server.board import Board
 from incumbent.server.http import StatusServer
 from incumbent.server.terms import pages
@@ -102,7 +102,7 @@ async def test_commands_show_each_name_in_one_line_of_printable_text(
 
     async with led(url) as cluster:
         for name in NAMES:
-            await cluster.election(name).operations.pause(by="me", why=name[:200])
+            await cluster.election(name).operations.pause(by="me", reason=name[:200])
             looks = (
                 {"status": 3}
                 if name.isprintable()

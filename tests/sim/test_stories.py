@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from incumbent.consensus.api import CommittedEntry
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.paxos.notes import PaxosNote
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.consensus.zab.notes import ZabNote
 from incumbent.errors import InvalidInput, InvariantViolated
 from incumbent.ids import Index, NodeId, Term

@@ -381,10 +381,6 @@ class Replica(Protocol):
 
     def summary(self) -> ReplicaSummary: ...
 
-    def standing(self) -> ReplicaSummary:
-        """The name of `summary` in 0.1.0."""
-        return self.summary()
-
     def led_ns(self, term: Term) -> int:
         """A time of this node's clock at which it certainly led `term`, and no later leader had been elected. 0 if there is none, or
         if it no longer leads that term."""
@@ -436,14 +432,3 @@ class ConsensusProtocol:
     witnesses: bool = True
     # The term of a stored entry as the machine sees it, given that of the one before. It acts only if that is its own.
     term_after: Callable[[Term, LogEntry], Term] = lambda _, entry: entry.term
-
-
-# The names of 0.1.0, which remain public.
-Committed = CommittedEntry
-Entry = LogEntry
-Piece = SnapshotPiece
-Pieced = ReceivedBytes
-Record = DurableRecord
-Refusal = ReplicaRefused
-Standing = ReplicaSummary
-Why = ReplicaRefusedReason

@@ -64,9 +64,6 @@ def check_cell_name(cell: str | None) -> str | None:
     return cell if cell is None else check_name("cell", cell)
 
 
-check_beside = check_cell_name  # its name in 0.1.0, which remains public
-
-
 def check_request_id(request_id: str) -> str:
     if not 1 <= len(request_id.encode(errors="replace")) <= REQUEST_ID_BYTES_MAX:
         raise InvalidInput(

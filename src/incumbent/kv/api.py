@@ -249,8 +249,3 @@ def decode(data: bytes) -> Command:
     except (UnicodeDecodeError, RecursionError) as error:
         raise msgspec.DecodeError(str(error)) from error
     return command
-
-
-# The names of 0.1.0, which remain public.
-Code = KvResultCode
-Put = PutKey

@@ -97,10 +97,3 @@ class NodeStatus:
     split: Index | None  # the index at which no digest can reach a majority
     cell_bytes: int = 0  # each of these two is limited by `stored_bytes_max`
     member_bytes: int = 0
-
-
-# The names of 0.1.0, which remain public.
-Done = RequestDone
-Outcome = RequestResult
-Refused = RequestRefused
-Unknown = RequestUnknown

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.leadership.reports.explanation import describe_duration
-from incumbent.leadership.reports.scheduled import ONCE_PER_CELL, QueueHead, ScheduledJob, read_jobs
+from incumbent.leadership.reports.scheduled import ONCE_PER_CELL, QueueHead, read_jobs
 from incumbent.leadership.state.history import Record
 
 FIXTURE = json.loads((Path(__file__).parent / "run-outcomes.json").read_text())
@@ -40,14 +40,6 @@ def test_the_run_of_once_per_has_the_outcome_of_its_term(end, head, expected):
     term = Record(7, "a", 10_000, 12_000 if end else None, **end)
     (job,) = read_jobs(cells, [term], NOW_MS, head)
     assert (job.outcome, job.error, job.duration_ms) == expected
-
-
-def test_a_job_that_an_earlier_release_has_pickled_has_no_outcome():
-    job = ScheduledJob.__new__(ScheduledJob)
-    job.__setstate__(["a", 1, "host", 2, False, "KeyError"])
-    assert job == ScheduledJob(
-        name="a", last_run_ms=1, host="host", next_run_ms=2, overdue=False, error="KeyError"
-    )
 
 
 @pytest.mark.parametrize(("ms", "text"), [(1540, "1.5 s"), (600_000, "10 min"), (7_260_000, "2 h 1 min")])

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from incumbent.consensus.api import ConsensusProtocol
+from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import HardState, decode, encode, encode_hard_state, is_bulk
-from incumbent.consensus.raft.notes import NoteCode
 from incumbent.consensus.raft.replica import Raft
 
 PROTOCOL: Final = ConsensusProtocol(

@@ -17,7 +17,6 @@ from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address
-from incumbent.text import get_logger
 
 _REDIS_PY_FILES: Final = {
     "ssl_ca_certs": "tls_ca",
@@ -184,13 +183,6 @@ def _tls(url: EngineUrl) -> ClientTls | None:
     if wanted is not None:
         options["tls"] = url.either("tls", str(int(wanted))) or ""
     elif any(said is not None for said in (*verify, check_hostname)):
-        options.setdefault("tls", "1")
-    if options.get("tls_key") and not options.get("tls_certificate"):
-        # Up to 0.2.0 such a key only turned TLS on.
-        get_logger("incumbent").warning(
-            "tls_key is ignored without tls_certificate: add one, or remove the key"
-        )
-        del options["tls_key"]
         options.setdefault("tls", "1")
     tls = ClientTls.from_options(options)
     return tls and replace(tls, verify=False not in verify, check_hostname=check_hostname is not False)

@@ -62,7 +62,7 @@ class SessionPool:
         self._environment = environment
         self._tasks = tasks
         self._engine_status = engine_status
-        self._reserved = {ttl, outage_s}  # together one of the TTLS_MAX. 0.6.0 always accepted `outage_s`
+        self._ttl = ttl
         self._outage_s = outage_s
         self._death_watches = death_watches
         self._openings: dict[tuple[float, float], asyncio.Task[SessionKeepalive]] = {}
@@ -80,7 +80,7 @@ class SessionPool:
     def opening(self, release_delay: float, ttl: float) -> asyncio.Task[SessionKeepalive]:
         """The task whose result `live` returns. It is shared, so do not cancel it."""
         opening = self._openings.get((ttl, release_delay))
-        if opening is None and len({ttl, *(each for each, _ in self._openings)} - self._reserved) >= TTLS_MAX:
+        if opening is None and len({ttl, *(each for each, _ in self._openings)} - {self._ttl}) >= TTLS_MAX:
             problem = f"is {ttl:g}, but this cluster object already has {TTLS_MAX} different TTLs"
             raise InvalidInput(
                 "ttl", problem, "use a few fixed values; a lease is renewed however long the work takes"

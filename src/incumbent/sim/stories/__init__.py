@@ -12,7 +12,7 @@ side may be empty. KIND is a kind of message as the trace shows it, such as `app
 
 In the trace a line is the time, the node, what it took, and after the colon what it did, in order:
 
-    vote_granted to=a                    a note, see `consensus.raft.notes`
+    vote_granted to=a                    a note, see `consensus.leader_log.notes`
     → vote(2 last 3/1) to b c            sent: asks for term 2, the last entry has index 3 and term 1
     durable term 2 vote a, cut from 3    one record. `writing` instead of `durable`: the disk is stalled
     applies 3"x"                         given to the machine

@@ -1,3 +1,0 @@
-from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Leader, Unknown
-
-__all__ = ["UNKNOWN", "Candidate", "Leader", "Unknown"]

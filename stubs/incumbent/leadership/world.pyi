@@ -1,3 +1,0 @@
-from incumbent.leadership.support.environment import Environment
-
-World = Environment

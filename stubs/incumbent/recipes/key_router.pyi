@@ -1,3 +1,0 @@
-from incumbent.recipes.cache_ring import KeyRouter
-
-__all__ = ["KeyRouter"]

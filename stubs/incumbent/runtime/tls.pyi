@@ -1,3 +1,0 @@
-from incumbent import TlsFiles
-
-__all__ = ["TlsFiles"]
