@@ -8,6 +8,8 @@ from typing import Final, Protocol, TypeAlias
 
 from incumbent.errors import InvalidInput
 
+DEFAULT_TTL_S: Final = 30.0
+"""It outlasts the restart of a server. Public signatures repeat it, for editors and the reference."""
 UNITS: Final = {
     **dict.fromkeys(("ms", "millisecond", "milliseconds"), 0.001),
     **dict.fromkeys(("", "s", "sec", "second", "seconds"), 1.0),

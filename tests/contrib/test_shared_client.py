@@ -61,7 +61,7 @@ def test_scheduler_shares_the_connection_and_leaves_it_open(start, client):
 @both
 @pytest.mark.parametrize(
     ("is_url", "options", "ttl_s"),
-    [(False, {}, 100), (False, {"ttl": "200s"}, 200), (False, {"ttl": 5.0}, 5), (True, {}, 5)],
+    [(False, {}, 100), (False, {"ttl": "200s"}, 200), (False, {"ttl": 5.0}, 5), (True, {}, 30)],
 )
 def test_ttl_is_the_clients_unless_one_is_passed(start, client, tmp_path, is_url, options, ttl_s):
     leader, stop = start(tmp_path / "engine" if is_url else client, **options)
@@ -144,7 +144,7 @@ WORKERS = {
     + JOBS
     + """
 with transaction.atomic():
-    lock_until_commit("account", cluster=client)
+    lock_until_commit("account")
     schedule('a', 'b', 'c')
     time.sleep(600)
 """,

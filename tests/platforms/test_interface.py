@@ -211,7 +211,7 @@ def test_pytest_fixture(election_engine):  # noqa: F811
         pytest.raises(incumbent.LeadershipLost),
         cluster.election("scheduler").campaign() as term,
     ):
-        election_engine.pass_time(10)
+        election_engine.pass_time(60)
         term.check()
 
 

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from incumbent.errors import EngineUnavailable, NotAllowed
-from incumbent.leadership.connect import context_of
+from incumbent.leadership.connect import OUTAGE_S, context_of
 from incumbent.leadership.support.turns import (
     ADMISSION_SHARE,
     IN_FLIGHT_MAX,
@@ -242,7 +242,9 @@ def test_a_request_that_gives_up_before_its_turn_sends_nothing():
         far = Distant(lab, 1)
         async with lab.connect(far.engine) as cluster:
             began = lab.now_s
-            terms = await asyncio.gather(*start(Lock(cluster, str(n)).try_hold(0.5) for n in range(100)))
+            terms = await asyncio.gather(
+                *start(Lock(cluster, str(n)).try_hold(0.5, raise_on_outage=False) for n in range(100))
+            )
             assert terms[0] is not None
             assert terms[-1] is None
             assert lab.now_s - began < 0.5 + TTL_S / 3
@@ -254,7 +256,7 @@ def test_a_request_that_gives_up_before_its_turn_sends_nothing():
     simulate(story, seed=1)
 
 
-def test_an_outage_fails_a_whole_burst_after_one_ttl():
+def test_an_outage_fails_a_whole_burst_together():
     async def story(sim):
         lab = Lab(sim)
         engine = lab.engine()
@@ -266,7 +268,7 @@ def test_an_outage_fails_a_whole_burst_after_one_ttl():
             errors = await asyncio.gather(*burst, return_exceptions=True)
             assert {type(error) for error in errors} == {EngineUnavailable}
             assert all("cut off" in str(error) for error in errors)
-            assert lab.now_s - began == pytest.approx(TTL_S, abs=0.1)
+            assert lab.now_s - began == pytest.approx(OUTAGE_S, abs=0.1)
             mend(engine)
             assert all(await asyncio.gather(*start(Lock(cluster, str(n)).hold() for n in range(50))))
 

@@ -22,7 +22,6 @@ import pytest
 
 from incumbent.durations import seconds
 from incumbent.leadership.core.lease import RELEASE_DELAY_S
-from incumbent.run.options import TTL_S
 from incumbent.run.tree import children, send
 from incumbent.system.cgroup import Cgroup, own_cgroup
 from tests.run.hosts import environment, is_alive, until, until_written
@@ -32,6 +31,7 @@ ROOT = Path(__file__).parents[2]
 PERIODS = int(os.environ.get("INCUMBENT_TEST_PERIODS", "2"))
 SKEW_S = {"a": -120, "b": 0, "c": 120}
 JITTER_S = 60
+TTL_S = 5
 EXPIRY_S = TTL_S + RELEASE_DELAY_S + 2
 """ZooKeeper expires sessions only every two seconds."""
 
@@ -42,8 +42,8 @@ class Fleet:
         line = re.search(
             r"^0 3 \* \* \* +incumbent (.*) etcd://", (ROOT / "docs/guides/cron.md").read_text(), re.MULTILINE
         )
-        # With the line's own TTL, the test would wait half a minute after each kill.
-        self.words = line[1].replace("--ttl 30", f"--ttl {TTL_S}").split()
+        # With the default TTL, the test would wait half a minute after each kill.
+        self.words = [*line[1].split(), "--ttl", str(TTL_S)]
         self.period_s = seconds("period", self.words[self.words.index("--once-per") + 1])
         self.first = time.time()
         self.rng = random.Random(1)

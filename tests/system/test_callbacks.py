@@ -136,8 +136,10 @@ async def test_a_health_coroutine_that_arrives_after_closing_is_closed():
 )
 def test_a_candidate_whose_check_returns_a_failing_awaitable_does_not_lead(options, logged, caplog):
     async def story(sim):
-        async with Lab(sim).connect() as cluster, cluster.election("e", **options).try_campaign(5) as term:
-            assert term is None
+        async with Lab(sim).connect() as cluster:
+            campaign = cluster.election("e", **options).try_campaign(5, raise_on_outage=False)
+            async with campaign as term:
+                assert term is None
 
     simulate(story)
     assert logged in caplog.text

@@ -115,7 +115,7 @@ class Membership(BlockingRecipe[membership.Membership]):
     def members(self) -> tuple[Peer, ...] | Unknown:
         """Return the members in the order in which they joined, or UNKNOWN during an outage.
 
-        It waits for a response for 5 seconds on a `Client`, or the TTL passed to `connect`.
+        It waits up to 5 seconds for a response.
         """
         return self._remote.read(membership.Membership.members, UNKNOWN)
 

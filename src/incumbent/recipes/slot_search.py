@@ -22,7 +22,7 @@ from incumbent.engines.api import Roster
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.campaign.contest import BRIEFLY_S, no_answer
 from incumbent.leadership.campaign.giving_up import is_taken
-from incumbent.leadership.campaign.wait_limit import TimeIsUp, extend_waits, within
+from incumbent.leadership.campaign.wait_limit import DeadWait, TimeIsUp, extend_waits, wait_for_dead, within
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Contender, contest_of
 from incumbent.leadership.state.dead_members import all_expire_in, poll_interval
@@ -136,7 +136,8 @@ class SlotSearch:
             async with limit:
                 ending = self._context.tasks.spawn(end_if_held_back(), "incumbent-try-slot")
                 try:
-                    taken = await self._try(held, number)
+                    with DeadWait():  # hides this wait from the caller's timeout
+                        taken = await self._try(held, number)
                 finally:
                     ending.cancel()
         except TimeoutError:
@@ -184,7 +185,7 @@ class SlotSearch:
         context = self._context
         expiries = (all_expire_in(roster.members) for roster in rosters.values())
         expires_in = min((left for left in expiries if left is not None), default=None)
-        extend_waits(expires_in)
+        wait_for_dead(expires_in)
         news = asyncio.Event()
         watches = [
             GroupWatch(context.engine, self.contender(number).name, roster.cursor, context.tasks, news)

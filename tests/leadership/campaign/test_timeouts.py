@@ -9,7 +9,7 @@ import pytest
 from incumbent.cli import main
 from incumbent.engines import registry
 from incumbent.errors import EngineError, EngineUnavailable
-from incumbent.leadership.campaign.wait_limit import EXPIRIES_MAX
+from incumbent.leadership.campaign.wait_limit import EXPIRIES_MAX, TimeIsUp, within
 from incumbent.leadership.state.dead_members import SLACK_S
 from incumbent.ports import report_retry
 from incumbent.recipes.lock import Lock
@@ -27,8 +27,8 @@ async def enter(block, timeout=None):
 
 
 WAITS = {
-    "lock": lambda cluster: enter(Lock(cluster, "x").try_hold(1)),
-    "semaphore": lambda cluster: enter(Semaphore(cluster, "x", 1).try_hold(1)),
+    "lock": lambda cluster: enter(Lock(cluster, "x").try_hold(1, raise_on_outage=False)),
+    "semaphore": lambda cluster: enter(Semaphore(cluster, "x", 1).try_hold(1, raise_on_outage=False)),
     "campaign": lambda cluster: enter(cluster.election("x").campaign(), 1),
     "join": lambda cluster: enter(Membership(cluster, "x").join(), 1),
     "leader": lambda cluster: cluster.election("x").leader(),
@@ -82,7 +82,7 @@ def test_a_rejected_join_is_reported_while_renewals_succeed():
             assert await enter(Lock(cluster, "x").hold())
             engine.on_request = rejects
             for _ in range(2):
-                assert await enter(Lock(cluster, "x").try_hold(20)) is None
+                assert await enter(Lock(cluster, "x").try_hold(20, raise_on_outage=False)) is None
                 assert "wrong number" in str(cluster.last_error)
 
     simulate(story, seed=1)
@@ -104,7 +104,8 @@ def test_an_extension_ends_with_the_suspicion_and_is_bounded(suspect_s, waited_s
         monkeypatch.setattr(engine, "roster", roster)
         async with lab.connect() as one, Lock(one, "x").hold(), lab.connect(engine) as two:
             began = now()
-            assert await enter(Lock(two, "x").try_hold(1)) is None
+            with pytest.raises(TimeIsUp):  # as for `incumbent run --wait 1`
+                await within(enter(Lock(two, "x").hold()), 1, lambda: 0.0)
             assert now() - began == pytest.approx(waited_s, abs=0.3)
             assert two.last_error is None
 

@@ -71,6 +71,13 @@ CLIENTS = (
         LIMITS,
     ),
     mutant(
+        "a dead holder in one slot hides the free ones",
+        "leadership/campaign/timed_wait",
+        " and self._dead_wait.is_waiting:",
+        ":",
+        "tests/recipes/test_semaphore_free_slots.py::test_an_obstacle_in_the_familiar_slot_does_not_delay_a_caller",
+    ),
+    mutant(
         "a dead holder is not watched",
         "leadership/state/dead_holders",
         "self.saw(group, await self._read(group))",

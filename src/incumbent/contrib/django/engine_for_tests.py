@@ -10,13 +10,10 @@ import shutil
 import sys
 import tempfile
 from functools import cache
-from typing import Final
 from urllib.parse import quote
 
 from incumbent.leadership.blocking.blocking import close_all
 from incumbent.system.fork import OwningProcess
-
-_first: Final = dict[None, str]()
 
 
 def is_under_test() -> bool:
@@ -25,13 +22,9 @@ def is_under_test() -> bool:
     return hasattr(getattr(sys.modules.get("django.test.utils"), "_TestState", None), "saved_data")
 
 
+@cache
 def temporary_url() -> str:
     """Return the URL of a directory that is removed when this process exits."""
-    return _first.setdefault(None, _new_url())  # `client` and `cluster` may both miss the cache
-
-
-@cache
-def _new_url() -> str:
     directory, owner = tempfile.mkdtemp(prefix="incumbent-tests-"), OwningProcess()
 
     @atexit.register

@@ -19,7 +19,7 @@ from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.preference import Lead, Yield
 from incumbent.leadership.campaign.queue_wait import EARLY_S, GROUP, QueueWait
 from incumbent.leadership.campaign.rules import CampaignRules
-from incumbent.leadership.campaign.wait_limit import extend_waits
+from incumbent.leadership.campaign.wait_limit import wait_for_dead
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.core.skip_times import ABSENT_S, ATTENTIVE_MAX, LOOK_S_EACH
@@ -165,7 +165,7 @@ class ElectionWait:
         absent = self._context.absent_waiters
         if len(ahead) == 1 and absent.may_be_absent(ahead[0]) and is_taken(ahead) and not absent.grace_s:
             self._expires_in = ABSENT_S
-        extend_waits(self._expires_in)
+        wait_for_dead(self._expires_in)
         if self._expires_in is not None and before is None:
             log_wait(self._member.group, self._expires_in)
 

@@ -21,6 +21,7 @@ EXPIRIES_MAX: Final = 2
 POSTPONE_S_MIN: Final = 0.01
 
 _limits: ContextVar[tuple[WaitLimit, ...]] = ContextVar("incumbent_wait_limits", default=())
+_dead_wait: ContextVar[DeadWait | None] = ContextVar("incumbent_dead_wait", default=None)
 
 
 class WaitLimit:
@@ -87,6 +88,19 @@ class WaitLimit:
         self._on_expired()
 
 
+class DeadWait:
+    """Shows whether the ``with`` block is waiting for dead members. Only the innermost one is told."""
+
+    is_waiting = False
+
+    def __enter__(self) -> None:
+        self._token = _dead_wait.set(self)
+
+    def __exit__(self, *_: object) -> None:
+        with suppress(ValueError):  # an abandoned coroutine is closed in another context
+            _dead_wait.reset(self._token)
+
+
 class TimeIsUp(Exception):
     """The limit of `within` has expired. It isn't a TimeoutError, because the step itself may raise one."""
 
@@ -115,3 +129,10 @@ def extend_waits(expires_in: float | None) -> None:
     """Let the caller's limits outlast an expiry in that many seconds. None restores their own deadlines."""
     for limit in _limits.get():
         limit.extend(expires_in)
+
+
+def wait_for_dead(expires_in: float | None) -> None:
+    """Report that only members that expire in that many seconds are in the caller's way, or with None, that this is over."""
+    extend_waits(expires_in)
+    if (dead_wait := _dead_wait.get()) is not None:
+        dead_wait.is_waiting = expires_in is not None
