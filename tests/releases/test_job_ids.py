@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 import incumbent
 from incumbent import blocking
 from incumbent.contrib import django
 from incumbent.contrib.apscheduler import BackgroundScheduler
+from tests.releases.processes import worker
 
 pytestmark = pytest.mark.slow
 
@@ -26,26 +29,26 @@ ARGUMENTS = {
 """With the digests that release 0.8.0 computes on Python 3.15."""
 
 
-@pytest.fixture
-def scheduler(tmp_path):
-    scheduler = BackgroundScheduler(tmp_path, "jobs", timezone="UTC")
-    yield scheduler
-    if scheduler.running:
+def default_ids(directory, kind):
+    """The ids of two declared jobs, and of two that are added later with this argument and different triggers."""
+
+    def add(argument, year=2101):
+        return scheduler.add_job("builtins:print", "cron", [argument], year=year).id
+
+    create, _ = ARGUMENTS[kind]
+    scheduler = BackgroundScheduler(Path(directory), "jobs", timezone="UTC")
+    declared = [add(1), add(2)]
+    scheduler.start()
+    try:
+        return [*declared, add(create()), add(create(), year=2102)]
+    finally:
         scheduler.shutdown()
 
 
-def add(scheduler, argument, year=2101):
-    return scheduler.add_job("builtins:print", "cron", [argument], year=year).id
-
-
-def test_declared_jobs_are_numbered(scheduler):
-    assert [add(scheduler, number) for number in (1, 2)] == ["builtins:print", "builtins:print#2"]
-
-
-@pytest.mark.parametrize("kind", ARGUMENTS)
-def test_added_jobs_have_digests_of_their_arguments_and_trigger(scheduler, kind):
-    create, digest = ARGUMENTS[kind]
-    add(scheduler, "takes the id without a digest")
-    scheduler.start()
-    assert add(scheduler, create()) == f"builtins:print@{digest}"
-    assert add(scheduler, create(), year=2102) == f"builtins:print@{digest}-cb4ef16560aa"
+async def test_default_ids_are_those_of_the_release(tmp_path):
+    """In a new process, because a pickle shows which strings are one object, and that depends on the first import."""
+    async with worker() as call:
+        for kind, (_, digest) in ARGUMENTS.items():
+            endings = ["", "#2", f"@{digest}", f"@{digest}-cb4ef16560aa"]
+            expected = [f"builtins:print{ending}" for ending in endings]
+            assert await call(default_ids, tmp_path, kind) == expected, kind

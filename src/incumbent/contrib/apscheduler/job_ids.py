@@ -13,7 +13,7 @@ import pickle
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from io import BytesIO
 from typing import Any, NamedTuple
 
@@ -125,7 +125,7 @@ class DefaultIds:
         return distinct
 
     def _digest_of_arguments(self, name: str, job: NewJob) -> str:
-        """A cluster's pickle differs between releases, so a stored job with the same arguments decides."""
+        """A cluster's pickle depends on its release and its TTL, so a stored job with the same arguments decides."""
         described = describe_arguments(job)
         own = digest(described)
         is_pickled = described != repr(_arguments(job))
@@ -167,27 +167,30 @@ class _StablePickler(pickle.Pickler):
         return value.arguments if isinstance(value, Connections) else None
 
 
-class _UrlPickler(_StablePickler):
-    """Writes the same for a cluster or lock as for its copy from any release."""
+class _UrlPickler(pickle.Pickler):
+    """Writes the same for all clients of one engine, whatever their release, class or TTL."""
 
-    has_found_url = False
+    has_found_cluster = False
 
     def persistent_id(self, value: object) -> object:
         if isinstance(value, ResolvedUrl):  # its settings depend on the release and on the working directory
-            self.has_found_url = True
             return value.text.encode()
         if type(value) is str:  # otherwise the pickle shows which equal strings are one object
             return value.encode(errors="surrogatepass")
-        if isinstance(value, Cluster):  # release 0.4.0 stored the attributes in another order
-            return type(value), sorted(value.__getstate__().items())
-        return super().persistent_id(value)
+        if isinstance(value, Cluster):
+            return (value._connections,)  # noqa: SLF001
+        if isinstance(value, Connections):
+            self.has_found_cluster = True
+            opener, _ = value.arguments
+            return opener.args[:1] if isinstance(opener, partial) else opener  # Django's has no URL yet
+        return None
 
 
 def _has_cluster(job: NewJob) -> bool:
     pickler = _UrlPickler(BytesIO(), protocol=4)
     with suppress(Exception):  # jobs in memory need not be picklable
         pickler.dump(_arguments(job))
-    return pickler.has_found_url
+    return pickler.has_found_cluster
 
 
 def _arguments(job: Any) -> object:
