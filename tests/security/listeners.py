@@ -99,7 +99,7 @@ class PartitionListener(RecipeListener):
         state = nodes.table().at(0)
         position = partition_frames.LogFrame(0, LogPosition(state.epoch, 0, 0))
         return nodes.addresses[state.leader], [
-            partition_frames.NodeFollows(1, "lines", "x", "d", "x1"),
+            partition_frames.NodeFollows(1, "lines", "x", "d", "x1", peer=state.leader),
             position,
         ]
 

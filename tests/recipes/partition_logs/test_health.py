@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.messages import LogAcknowledged
-from incumbent.recipes.partition_logs.frames import LEVEL, NodeFollows
+from incumbent.recipes.partition_logs.frames import NodeFollows
 from incumbent.recipes.partition_logs.health import NodeHealth
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions, NodeStream
@@ -26,7 +26,7 @@ class Leader:
         self.led = LedPartitions("a", journal, journal.changed)
         self.health = NodeHealth("a", self, self.led, journal, ttl_s=10, patience_s=1)
         for name in "bc":
-            hello = NodeFollows(1, "lines", name, name, name, level=LEVEL)
+            hello = NodeFollows(1, "lines", name, name, name)
             self.led.follower_joined(NodeStream(lambda *_: None), hello)
         self.led.lead(0, InSyncSet(epoch=7, leader="a", minimum=2, in_sync={name: name for name in in_sync}))
         self.led.led[0].leader.disk_has(journal[0].log.end)

@@ -113,14 +113,6 @@ async def test_the_first_record_of_an_epoch_leaves_with_a_clients_or_soon(tmp_pa
     journal.close()
 
 
-def test_the_first_frame_of_another_release_is_read():
-    """An earlier one has fewer fields, and a later one may have more."""
-    known = ["node", 1, "lines", "b", "B", "b1"]
-    for fields, takes_tables in ((known, False), ([*known, True, 0, "", "later"], True)):
-        hello = CODEC.decode(msgspec.msgpack.encode(fields))
-        assert hello == NodeFollows(1, "lines", "b", "B", "b1", takes_tables=takes_tables)
-
-
 @pytest.mark.slow
 async def test_a_follower_that_catches_up_gets_small_portions(tmp_path, monkeypatch):
     sent, stream = [], NodeStream(lambda *_: None)

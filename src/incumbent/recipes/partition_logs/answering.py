@@ -80,7 +80,7 @@ class PartitionRequests:
         if self._told == self._partitions.table.version:
             return
         self._told = self._partitions.table.version
-        followers = self._led.hearing() if self._partitions.coordinates else ()
+        followers = self._led.followers.values() if self._partitions.coordinates else ()
         for stream in (*followers, *self.clients):
             self.tell(stream)
             stream.flush()

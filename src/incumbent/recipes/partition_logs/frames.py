@@ -14,9 +14,6 @@ from incumbent.recipes.partition_logs.local import CopyOutline
 VERSION: Final = 1
 BODY_BYTES_MAX: Final = MESSAGE_FRAME_BYTES_MAX - 64
 """Of a request or a response."""
-LEVEL: Final = 1
-"""A node closes the connection at a frame that it does not know, so followers announce what they know.
-Level 1, since release 0.3.0: LogStart, OutlinesWanted and LinkProbe."""
 
 
 class NodeFollows(msgspec.Struct, frozen=True, array_like=True, tag="node"):
@@ -27,9 +24,9 @@ class NodeFollows(msgspec.Struct, frozen=True, array_like=True, tag="node"):
     node: str
     disk: str
     id: str  # of its membership: leaders report it by this
-    takes_tables: bool = False  # earlier releases end the connection at a TableNews
-    level: int = 0
-    peer: str = ""  # the node that it means to reach; releases up to 0.4.0 neither send nor check it
+    takes_tables: bool = True  # release 0.8.0 sends no TableNews without it
+    level: int = 1  # likewise for LogStart, OutlinesWanted and LinkProbe
+    peer: str = ""  # the node that it means to reach; empty up to release 0.4.0, which is rejected
 
 
 class ClientAsks(msgspec.Struct, frozen=True, array_like=True, tag="client"):
@@ -43,7 +40,7 @@ class Unwelcome(msgspec.Struct, frozen=True, array_like=True, tag="unwelcome"):
     """The last frame before a close."""
 
     problem: str
-    field: str = "name"  # the cause, for a client; releases up to 0.5.0 neither send nor read it
+    field: str = "name"  # the cause, for a client
 
 
 class LogStart(msgspec.Struct, frozen=True, array_like=True, tag="start", gc=False):
@@ -80,7 +77,7 @@ class OutlinesFound(msgspec.Struct, frozen=True, array_like=True, tag="outlines"
 class LinkProbe(msgspec.Struct, frozen=True, array_like=True, tag="probe"):
     """Sent to followers regularly. They send it back, and also send one when `disk_full` changes."""
 
-    disk_full: bool = False  # releases up to 0.4.0 neither send nor read it
+    disk_full: bool = False
 
 
 class TableNews(msgspec.Struct, frozen=True, array_like=True, tag="table"):
@@ -114,8 +111,8 @@ class BodyRefused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
     field: str
     problem: str
     fix: str
-    compacted: bool = False  # clients of release 0.2.0 ignore it, and raise InvalidInput
-    disk_full: bool = False  # likewise, up to 0.4.0
+    compacted: bool = False
+    disk_full: bool = False
 
 
 class AnswerFailed(msgspec.Struct, frozen=True, array_like=True, tag="failed"):

@@ -50,16 +50,10 @@ class NodeStream(MessageStream[PartitionFrame]):
         self.probed_at = -math.inf  # when a LinkProbe last arrived
         self.disk_full = False  # as the follower last reported
         self.is_quiet = False  # any data that arrives resets it
-        self.is_stranded = False  # a follower of release 0.2.0 that needs deleted records
 
     def data_received(self, data: bytes) -> None:
         self.is_quiet = False
         super().data_received(data)
-
-    @property
-    def is_current(self) -> bool:
-        """Whether the other side is a follower that knows the frames of level 1."""
-        return self.follower is not None and self.follower.level >= 1
 
 
 class LedPartitions:
@@ -172,10 +166,6 @@ class LedPartitions:
         if stream.follower is not None and self.followers.get(_name(stream)) is stream:
             del self.followers[_name(stream)]
 
-    def hearing(self) -> list[NodeStream]:
-        """The followers that take a table from the coordinator."""
-        return [one for one in self.followers.values() if one.follower and one.follower.takes_tables]
-
     def heard(self, stream: NodeStream, number: int, message: LogPosition | LogAcknowledged) -> None:
         led, name = self.led.get(number), _name(stream)
         if self.followers.get(name) is not stream:
@@ -252,15 +242,9 @@ class LedPartitions:
     def _send_start(self, led: LedPartition, name: str, stream: NodeStream) -> None:
         log, restarts = led.leader.log, led.leader.needs_snapshot(name)
         stream.starts[led.number] = log.start
-        if stream.is_current:
-            stream.send(LogFrame(led.number, LogStart(led.epoch, log.start, log.start_epoch, restarts)))
-            if restarts:
-                led.leader.installed(name, log.start)
-        elif restarts and not stream.is_stranded:
-            stream.is_stranded = True
-            logger.warning(
-                "%s needs records that were deleted, and cannot catch up until it is upgraded", name
-            )
+        stream.send(LogFrame(led.number, LogStart(led.epoch, log.start, log.start_epoch, restarts)))
+        if restarts:
+            led.leader.installed(name, log.start)
 
 
 def _name(stream: NodeStream) -> str:
