@@ -76,7 +76,9 @@ class StandbyListener(RecipeListener):
 
     def follow(self, nodes):
         known = nodes.standbys[nodes.active]._known
-        joins = standby_frames.ReplicaJoins(1, "total", "x", "x1", known.history, known.epoch)
+        joins = standby_frames.ReplicaJoins(
+            1, "total", "x", "x1", known.history, known.epoch, address=known.address
+        )
         return known.address, [joins, LogPosition(known.epoch, 0, 0)]
 
 

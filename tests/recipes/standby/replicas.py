@@ -120,3 +120,9 @@ class Steady(Replicas):
 def steady(path, names="abc", **options):
     """Like `running`, with timeouts so long that a busy machine changes neither leader nor in-sync set."""
     return running(path, names, **{"kind": Steady, "patience": 15} | options)
+
+
+async def kill(process):
+    if process.returncode is None:
+        process.kill()
+    await process.communicate()

@@ -20,11 +20,10 @@ from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import RecordKind, Sequencer, encode_record
 from incumbent.recipes.standby.stop_snapshot import StopSnapshot
 from tests.examples import ROOT
-from tests.recipes.standby.replicas import Total, steady
+from tests.recipes.standby.replicas import Total, kill, steady
 from tests.recipes.standby.test_changed_code import WithFee, confirmed, differs, stops
 from tests.recipes.standby.test_sharded import Nodes
-from tests.recipes.standby.test_upgrade import kill
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 
 SESSION = b"s" * 16
 OLD_ERROR = b"rejected: see https://errors.example/1"
@@ -363,12 +362,12 @@ async def test_stop_abandons_a_slow_dump_and_the_next_start_waits_for_it(tmp_pat
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.timeout(300)
-async def test_release_0_6_0_leads_beside_an_updated_replica_and_opens_its_directory(tmp_path, caplog):
+async def test_the_previous_release_leads_beside_an_updated_replica_and_opens_its_directory(tmp_path, caplog):
     async def start_released(name, version):
         command = sys.executable, "-c", RELEASED, tmp_path, name, replicas.addresses[name], version
         released[name] = await asyncio.create_subprocess_exec(*command, env=env, cwd=ROOT)
 
-    env = released_env("0.6.0")
+    env = released_env(PREVIOUS)
     released = {}
     async with steady(tmp_path, "", minimum=2) as replicas:
         try:

@@ -376,10 +376,13 @@ async def test_what_a_follower_said_on_a_former_connection_is_not_answered_on_th
         await client.send(b"1")
         known, heard = replicas.standbys["a"]._known, []
         streams = [FrameStream(lambda _, frame: heard.append(frame)) for _ in range(2)]
+        joins = ReplicaJoins(
+            1, "total", "b", "b1", known.history, known.epoch, address=replicas.addresses["b"]
+        )
         for stream in streams:
             host, port = replicas.standbys["a"].address
             await asyncio.get_running_loop().create_connection(lambda stream=stream: stream, host, port)
-            stream.send(ReplicaJoins(1, "total", "b", "b1", known.history, known.epoch))
+            stream.send(joins)
             stream.send(LogPosition(known.epoch, 0, 0))
             before = len(heard)
             await replicas.until(lambda: len(heard) > before)  # noqa: B023

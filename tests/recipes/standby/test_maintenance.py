@@ -18,11 +18,10 @@ from tests.examples import ROOT
 from tests.leadership.lab import cut, mend
 from tests.net.certificates import Authority
 from tests.net.ports import free_port
-from tests.recipes.standby.replicas import Total, running, steady
+from tests.recipes.standby.replicas import Total, kill, running, steady
 from tests.recipes.standby.test_changed_code import confirmed
 from tests.recipes.standby.test_faults import OnStranger
 from tests.recipes.standby.test_sharded import Nodes
-from tests.recipes.standby.test_upgrade import kill
 
 pytestmark = pytest.mark.slow
 

@@ -95,7 +95,6 @@ class ActiveReplica:
         self._set_due = asyncio.Event()
         self._pumping = self._noticing = False
         self._dropped: dict[str, tuple[ProcessId, int]] = {}  # with the commit point when each left the set
-        self._takes_queries: dict[str, bool] = {}
         self._rejections = OrderRejections(state, self._append, self._query, self._began_s)
         state.on_stored, state.on_applied = self._stored, self._applied
         self.turns = SnapshotTurns(state, lambda: self._known, ttl_s, self._rejections.record_applied)
@@ -187,7 +186,6 @@ class ActiveReplica:
         logger.info(
             "standby %s: %s follows, with rules_version %d", joins.name, joins.node, joins.rules_known
         )
-        self._takes_queries[joins.node] = joins.takes_queries
         self.turns.joined(stream, joins)
 
     def follower_applied(self, node: str, result: ApplyReport) -> None:
@@ -195,11 +193,10 @@ class ActiveReplica:
         self.turns.caught_up(node)
         self._set_due.set()
 
-    def _query(self, node: str, offset: int) -> bool:
-        if node in self._followers and self._takes_queries[node]:
+    def _query(self, node: str, offset: int) -> None:
+        if node in self._followers:
             self._pump(node, notices=True)
             self._followers[node].send(ApplyQuery(offset))
-        return self._takes_queries.get(node, True)
 
     def follower_said(self, node: str, message: FollowerMessage) -> None:
         stream = self._followers[node]

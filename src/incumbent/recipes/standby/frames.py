@@ -13,12 +13,11 @@ from incumbent.recipes.standby.sequencer import OrderAnswer
 VERSION: Final = 1
 ORDER_BYTES_MAX: Final = 1 << 20
 NO_DUMP: Final = -1
-"""The checksum in a SnapshotReport if the dump raised, since release 0.6.0. A leader of release 0.5.0 takes it for
-a dump that differs from its own, and logs a warning."""
+"""The checksum in a SnapshotReport if the dump raised."""
 
 
 class ReplicaJoins(msgspec.Struct, frozen=True, array_like=True, tag="joins"):
-    """A follower's first frame. A LogPosition follows."""
+    """A follower's first frame. A LogPosition follows. The leader responds with an OutputsDigest or a JoinRefused."""
 
     version: int
     name: str
@@ -27,9 +26,9 @@ class ReplicaJoins(msgspec.Struct, frozen=True, array_like=True, tag="joins"):
     history: int
     epoch: int
     rules_known: int = 1  # the newest version of the state machine's rules that the replica has
-    takes_queries: bool = False  # release 0.2.0 closes the connection at an ApplyQuery
-    snapshot_every: int = 0  # 0 up to release 0.3.0, which closes the connection at a SnapshotTurn
-    address: str = ""  # empty up to release 0.5.0, which gives up its journal if an OutputsDigest differs
+    takes_queries: bool = True  # release 0.8.0 sends no ApplyQuery without it
+    snapshot_every: int = 0
+    address: str = ""  # empty up to release 0.5.0, which is rejected
 
 
 class ClientJoins(msgspec.Struct, frozen=True, array_like=True, tag="client"):
@@ -45,19 +44,13 @@ class ReplicaLeads(msgspec.Struct, frozen=True, array_like=True, tag="leads"):
     leads: bool
     epoch: int
     history: int
-    addresses: tuple[str, ...] = ()  # of the replicas that it knows; releases before 0.6.0 ignore it
-    # Releases up to 0.6.0 neither send nor read the following fields.
+    addresses: tuple[str, ...] = ()  # of the replicas that it knows
     lists_all: bool = False  # `addresses` has every replica that can take over
-    leaders: tuple[str, ...] | None = (
-        None  # the random process IDs of the latest ones, which identify the group
-    )
+    leaders: tuple[str, ...] | None = None  # the latest ones' random process IDs, which identify the group
 
 
 class DialReport(msgspec.Struct, frozen=True, array_like=True, tag="dialed"):
-    """Whether the leader has reached a follower at the address in its ReplicaJoins.
-
-    It is only sent to followers that pass an address, so releases before 0.6.0 never receive it.
-    """
+    """Whether the leader has reached a follower at the address in its ReplicaJoins."""
 
     reached: bool
 
@@ -92,7 +85,7 @@ class OutputsDigest(msgspec.Struct, frozen=True, array_like=True, tag="outputs d
     start: int
     end: int
     crc: int
-    code: int = 0  # the leader's `code_checksum`; releases before 0.6.0 ignore it
+    code: int = 0  # the leader's `code_checksum`
 
 
 class SnapshotTurn(msgspec.Struct, frozen=True, array_like=True, tag="turn"):

@@ -24,7 +24,8 @@ class KnownGroup:
         """Whether a report comes from this group, rather than from another with the same name."""
         if self.newest is None:
             return True
-        if not self.newest.leaders or leads.leaders is None:  # an earlier release is involved
+        # A replica of release 0.6.0 lists no leaders, and may lead because its ReplicaJoins looks current.
+        if not self.newest.leaders or leads.leaders is None:
             return leads.history == self.newest.history
         return not set(self.newest.leaders).isdisjoint(leads.leaders)
 

@@ -9,6 +9,7 @@ from incumbent.errors import IncumbentError, ProtocolViolation, StateDiverged
 from incumbent.net.address import Address
 from incumbent.recipes.log.follower import LogFollower
 from incumbent.recipes.log.messages import LogCut, LogRecords
+from incumbent.recipes.log.releases import too_old
 from incumbent.recipes.standby.cell import StandbyCell
 from incumbent.recipes.standby.frames import (
     VERSION,
@@ -38,7 +39,7 @@ INBOX_FRAMES_MAX: Final = 64
 
 
 class FollowerRefused(IncumbentError):
-    """The active replica does not want this one. `lasts`: until somebody changes something."""
+    """The active replica does not want this one, or is too old for it. `lasts`: until somebody changes something."""
 
     def __init__(self, problem: str, *, lasts: bool) -> None:
         super().__init__(problem)
@@ -55,12 +56,11 @@ class PassiveReplica:
     def __init__(self, state: ReplicaState, name: str, node: str, known: StandbyCell, address: str) -> None:
         """Raises StaleToken when this process followed or led a later epoch."""
         self._state = state
-        self._leader_is_old = known.written is None  # of release 0.2.0
         epoch, self._starts = known.epoch, known.starts
         journal, rules_known = state.journal, state.sequencer.rules_known
         self._joins = ReplicaJoins(
             VERSION, name, node, journal.process, journal.head.history, epoch, rules_known,
-            takes_queries=True, snapshot_every=state.snapshot_every, address=address,
+            snapshot_every=state.snapshot_every, address=address,
         )  # fmt: skip
         self._follower = LogFollower(
             state.log, epoch=epoch, stored=state.journal.stored, committed=state.committed
@@ -79,7 +79,11 @@ class PassiveReplica:
         try:
             self._stream.send(self._joins)
             self._stream.send(self._follower.position)
+            is_first = True
             while (frame := await self._inbox.get()) is not None:
+                if is_first and not isinstance(frame, OutputsDigest | JoinRefused):
+                    raise FollowerRefused(too_old("the leader", "0.5.0"), lasts=True)
+                is_first = False
                 await self._handle(frame)
                 if self._inbox.qsize() == INBOX_FRAMES_MAX // 2:
                     self._stream.pause(reading=True)
@@ -110,7 +114,7 @@ class PassiveReplica:
                 else:
                     self._stream.send(follower.acknowledgement)
                 is_latest = follower.log.epoch_at(frame.committed - 1) == frame.epoch
-                self._state.commit(follower.committed, is_latest=is_latest or self._leader_is_old)
+                self._state.commit(follower.committed, is_latest=is_latest)
             case LogCut():
                 end = follower.log.end
                 try:
@@ -124,9 +128,6 @@ class PassiveReplica:
                 self._stream.send(follower.position)
             case ReplicaDigest():
                 self._state.compare_states(frame.end, frame.crc, is_ours=False)
-                raised = self._state.raised
-                if self._leader_is_old and raised is not None and raised.offset < frame.end:
-                    self._state.fail(raised.error)  # the only sign that such a leader has applied the order
             case OutputsDigest():
                 self._state.outputs.expect(frame.start, frame.end, frame.crc, frame.code)
                 self._state.commit(follower.committed, is_latest=False)

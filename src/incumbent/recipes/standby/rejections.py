@@ -21,19 +21,17 @@ logger = get_logger("incumbent.standby")
 
 CONFIRM_S: Final = 1.0
 """How often a busy active replica records how far it has applied the log."""
-OLD_RELEASE_S: Final = 10.0
-"""How long to wait for a replica of release 0.2.0. It cannot be queried, but exits if the command raises."""
 MESSAGE_CHARACTERS_MAX: Final = 500
 
 
 class OrderRejections:
-    """For one term. ``query(node, offset)`` sends an ApplyQuery, and is False if the node is too old for it."""
+    """For one term. ``query(node, offset)`` sends an ApplyQuery."""
 
     def __init__(
         self,
         state: ReplicaState,
         append: Callable[[list[bytes]], None],
-        query: Callable[[str, int], bool],
+        query: Callable[[str, int], None],
         now_s: float,
     ) -> None:
         self.has_responded = bool(
@@ -41,7 +39,7 @@ class OrderRejections:
         )  # since the last confirmation, maybe as a former leader
         self.results: dict[str, ApplyReport] = {}
         self._state, self._append, self._query = state, append, query
-        self._confirmed_s = self._raised_s = now_s
+        self._confirmed_s = now_s
         self._inherited = self._decided_end = state.log.end  # the records below may hold a decision
         self._has_warned = False
 
@@ -51,7 +49,7 @@ class OrderRejections:
         if self.has_responded:
             self._confirm(now_s)
         if raised is None:
-            self._raised_s, self._has_warned = now_s, False
+            self._has_warned = False
         elif self._state.committed >= self._decided_end and len(known.in_sync) >= known.minimum:
             self._decide(raised, [node for node in known.in_sync if node != known.leader], now_s)
 
@@ -74,9 +72,8 @@ class OrderRejections:
             self._state.fail(error)
         elif waiting := [node for node in followers if node not in results]:
             self._confirm(now_s)  # a follower that hangs leaves the set only when it lacks a record
-            too_old = [node for node in waiting if not self._query(node, offset)]
-            if too_old and now_s - self._raised_s > OLD_RELEASE_S:
-                self._state.fail(error)
+            for node in waiting:
+                self._query(node, offset)
         elif followers or self._was_only_leader_since(offset):
             message = f"{type(error).__name__}: {error}"[:MESSAGE_CHARACTERS_MAX].encode(errors="replace")
             self._append([encode_record(RecordKind.ORDER_REJECTED, 0, number=offset, data=message)])

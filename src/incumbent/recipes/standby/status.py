@@ -73,7 +73,7 @@ class StandbyStatus(NamedTuple):
     blocked: str  # why no command can be committed, and what to do; "" if the engine shows no reason
     degraded: str  # why one more failure would block writes, and what to do; "" if not, or already blocked
     missing: list[str]  # replicas that were in sync, and are now down or out of sync
-    rules_versions: dict[str, int]  # the newest in each candidate's code; release 0.5.0 does not report it
+    rules_versions: dict[str, int]  # the newest in each candidate's code
 
 
 async def read_standby_status(engine: Engine, election: str) -> StandbyStatus | None:

@@ -51,11 +51,10 @@ class SnapshotTurns:
         record_applied: Callable[[], None],
     ) -> None:
         self._record_applied = record_applied
-        self._comparing: dict[str, FrameStream] = {}  # the followers that are sent each OutputsDigest
         self._outputs = OutputsDigest(0, 0, 0)  # the latest one
         self._state, self._known, self._quick_s = state, known, QUICK_DUMP_TTLS * ttl_s
         self._followers: dict[str, FrameStream] = {}  # in the order of their next turns
-        self._independent: dict[str, FrameStream] = {}  # of an earlier release, or with other positions
+        self._independent: dict[str, FrameStream] = {}  # the followers with other positions
         # Inherited positions are skipped: clients are waiting, and the followers have not connected yet.
         self._inherited = self._passed = state.log.end
         self._skip_below, self._dumped = self._passed + 1, 0
@@ -78,9 +77,7 @@ class SnapshotTurns:
 
     def joined(self, stream: FrameStream, joins: ReplicaJoins) -> None:
         self.left(joins.node)
-        if joins.address:
-            self._comparing[joins.node] = stream
-            stream.send(self._outputs)
+        stream.send(self._outputs)  # even if it is empty: a follower requires it as the first frame
         if joins.snapshot_every == self._state.snapshot_every:
             self._followers[joins.node] = stream
             self._behind[joins.node] = (0, -math.inf)
@@ -89,7 +86,7 @@ class SnapshotTurns:
             self._independent[joins.node] = stream
 
     def left(self, node: str) -> None:
-        for by_node in (self._followers, self._independent, self._comparing, self._parts, self._behind):
+        for by_node in (self._followers, self._independent, self._parts, self._behind):
             by_node.pop(node, None)
         self._end_turn(node)
 
@@ -119,7 +116,7 @@ class SnapshotTurns:
         self._passed = end
         if self._state.outputs.is_enabled:
             self._outputs = outputs
-            for stream in self._comparing.values():
+            for stream in (*self._followers.values(), *self._independent.values()):
                 stream.send(outputs)  # the record would arrive after their dumps
             if outputs.crc:
                 self._record_applied()
