@@ -1,6 +1,6 @@
 """``incumbent`` as its next release might be, for tests that run two versions together.
 
-It speaks wire versions 1 to 4, says more in its hello than this release knows, reads commands of level 3, and counts deletions among
+It speaks wire versions 3 and 4, says more in its hello than this release knows, reads commands of level 3, and counts deletions among
 those. What it changes, it changes before anything has imported it.
 """
 

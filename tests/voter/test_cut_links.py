@@ -7,13 +7,12 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 
 from incumbent.net.address import show_address
-from tests.releases.trees import released_env, released_tree
+from tests.releases.trees import PREVIOUS, released_env, released_tree
 from tests.voter.firewall import bypassing, firewall
 from tests.voter.processes import processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
-OLD = "0.6.0"
 HOLDER = """
 import incumbent, sys
 short, long = incumbent.Client(sys.argv[1], ttl=float(sys.argv[2])), incumbent.Client(sys.argv[1], ttl=600)
@@ -55,13 +54,15 @@ async def line(process):
 async def work_behind_a_firewall(
     tmp_path, *, protocol="raft", how="drop", cut="a", old="", client=None, ttl=4
 ):
-    """Voter `a` leads. The voters in `old` are of the earlier release, and `client` is the applications' environment."""
+    """Voter `a` leads. The voters in `old` are of the previous release, and `client` is the applications' environment."""
     async with AsyncExitStack() as stack:
         voters = stack.enter_context(processes(tmp_path, "abc"))
         wall = await stack.enter_async_context(firewall(voters.addresses))
         peers = ",".join(f"{name}={show_address(at)}" for name, at in wall.addresses.items())
         for name in "abc":
-            command = bypassing(wall, voters.addresses, released_tree(OLD) / "src" if name in old else "")
+            command = bypassing(
+                wall, voters.addresses, released_tree(PREVIOUS) / "src" if name in old else ""
+            )
             voters.start(name, command=command, peers=peers, protocol=protocol, **{"election-ms": "2000"})
         if await asyncio.to_thread(voters.leader) != "a":
             await asyncio.to_thread(voters.ask, "transfer", "a")
@@ -91,12 +92,11 @@ async def test_applications_that_cannot_reach_the_leader_keep_working(tmp_path, 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("how", ["drop", "reject"])
-async def test_applications_of_an_earlier_release_are_relayed_too(tmp_path, how):
-    await work_behind_a_firewall(tmp_path, how=how, client=released_env(OLD), ttl=10)
+async def test_applications_of_the_previous_release_are_relayed_too(tmp_path):
+    await work_behind_a_firewall(tmp_path, client=released_env(PREVIOUS), ttl=10)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("old", ["ab", "b"], ids=["old-leader", "new-leader"])
-async def test_one_upgraded_follower_is_enough_to_relay(tmp_path, old):
+@pytest.mark.parametrize("old", ["a", "bc"], ids=["old-leader", "old-followers"])
+async def test_a_follower_relays_to_a_leader_of_the_other_release(tmp_path, old):
     await work_behind_a_firewall(tmp_path, old=old)

@@ -7,7 +7,6 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from incumbent.consensus.api import Envelope, Membership
@@ -44,14 +43,11 @@ async def test_a_voter_dials_again(which: str) -> None:
         await until(lambda: len(b.messages) == 2)
 
 
-@pytest.mark.parametrize("version", [2, 3])
-async def test_an_idle_connection_between_voters_stays(version: int) -> None:
-    """A voter of wire version 2 sends no Pongs, and would reject one."""
+async def test_an_idle_connection_between_voters_stays() -> None:
     async with peers("a", "b", limits=QUICK) as (a, b):
         b.network.abort()
         formed = Membership(frozenset({a.id, b.id}))
         other = Peer("b", {"a": a.address, "b": b.address}, formed=formed, limits=QUICK)
-        other.network._hello = msgspec.structs.replace(other.hello, versions=(1, version))
         await until(lambda: a.network._links["b"].outgoing is None)
         await other.open()
         links = a.network._links["b"], other.network._links["a"]
@@ -61,7 +57,7 @@ async def test_an_idle_connection_between_voters_stays(version: int) -> None:
         for _ in range(3 * QUICK.pongs_missed_max):
             await asyncio.sleep(QUICK.pong_interval_s)
         assert [link.outgoing for link in links] == before
-        assert bool(frames) == (version == 3)
+        assert frames
         await other.network.close()
 
 

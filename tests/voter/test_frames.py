@@ -41,10 +41,10 @@ from incumbent.voter.transport.frames import (
     refusal_error,
 )
 
-HELLO = Hello((1, 1), SpeakerKind.PEER, "app", "a", "0123456789ab", ("a", "b"), (NodeId("a.0123456789ab"),))
+HELLO = Hello((3, 3), SpeakerKind.PEER, "app", "a", "0123456789ab", ("a", "b"), (NodeId("a.0123456789ab"),))
 FRAMES: list[Frame] = [
     HELLO,
-    Hello((1, 1), SpeakerKind.CLIENT, "app"),
+    Hello((3, 3), SpeakerKind.CLIENT, "app"),
     Refuse(RefuseCode.INPUT, "peers", "wrong", "right"),
     Bye(),
     Bye(answered_all=True),
@@ -118,7 +118,7 @@ def test_another_protocol_is_refused_by_its_first_bytes() -> None:
 def test_other_versions_are_named_even_when_the_rest_cannot_be_read() -> None:
     """The versions come first for ever, so a hello of another shape is still refused for the right reason."""
     future = msgspec.msgpack.encode(["hello", [7, 9], {"shape": "unknown"}])
-    with pytest.raises(ProtocolViolation, match="versions 7 to 9, and this side 1 to 3"):
+    with pytest.raises(ProtocolViolation, match="versions 7 to 9, and this side 3 to 3"):
         decode_greeting(future)
 
 

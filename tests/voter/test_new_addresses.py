@@ -22,7 +22,7 @@ from incumbent.voter.transport.frames import AnswerRefused, Hello, SpeakerKind
 from incumbent.voter.voter import Voter
 from tests.net.certificates import Authority
 from tests.net.ports import free_addresses
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 from tests.voter.cluster import CLUSTER, STEADY, cluster, until
 from tests.voter.test_calls import DONE, NOT_LEADER, answer, asking, scripted
 
@@ -71,7 +71,7 @@ async def make_leader(nodes, voter):
 
 
 def send_clients_one_hello(nodes, monkeypatch):
-    """Like the voters of earlier releases."""
+    """So that a client only learns an address from a redirect."""
     for voter in nodes.voters.values():
         for connection in voter._network._connections:
             if connection.hello is not None and connection.hello.kind is SpeakerKind.CLIENT:
@@ -161,9 +161,8 @@ async def test_a_leader_at_a_new_address_is_rejected_with_the_certificate_of_a_c
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", releases())
-async def test_a_client_of_an_earlier_release_reaches_a_leader_that_was_replaced(tmp_path, version):
-    environment, pipe = released_env(version), asyncio.subprocess.PIPE
+async def test_a_client_of_the_previous_release_reaches_a_leader_that_was_replaced(tmp_path):
+    environment, pipe = released_env(PREVIOUS), asyncio.subprocess.PIPE
     async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three:
         url = "cluster://{}:{}".format(*three.addresses["a"])
         reader = await asyncio.create_subprocess_exec(

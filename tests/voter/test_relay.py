@@ -249,30 +249,6 @@ async def test_a_request_that_outgrows_its_frame_leaves_the_shared_connection_op
         assert (await caller.ask(large, relay=True)).reason is RefusedReason.TOO_LARGE
 
 
-async def test_an_old_client_is_relayed_only_when_it_returns_after_a_redirect(tmp_path, dial, monkeypatch):
-    async def is_relayed(caller, request):
-        return isinstance(await caller.ask(request, relay=None), AnswerDone)
-
-    async with running(tmp_path) as voters:
-        caller, command = await dial(voters), Submit(PUBLIC)
-        monkeypatch.setattr(relay, "RETURN_MIN_S", 60)
-        assert not await is_relayed(caller, command)
-        assert not await is_relayed(caller, command), "it may have been sent before the redirect arrived"
-        monkeypatch.setattr(relay, "RETURN_MIN_S", 1e-9)
-        monkeypatch.setattr(relay, "RETURN_MAX_S", 0)
-        assert not await is_relayed(caller, command), "the redirect was long ago"
-        monkeypatch.setattr(relay, "RETURN_MAX_S", 60)
-        assert await is_relayed(caller, command)
-        monkeypatch.setattr(relay, "RETURN_MAX_S", 0)
-        assert await is_relayed(caller, command)
-
-        await voters.voters["a"].driver.transfer(voters.voters["c"].me)
-        await voters.all_follow("c")
-        assert await voters.leader() == "c"
-        assert not await is_relayed(caller, command)
-        assert await is_relayed(caller, Renew(LEASE))
-
-
 @pytest.mark.slow
 async def test_a_slow_commit_is_not_mistaken_for_a_lost_link(tmp_path, monkeypatch):
     monkeypatch.setattr(voter_connection, "PING_INTERVAL_S", 0.3)

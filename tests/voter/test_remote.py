@@ -233,7 +233,7 @@ async def test_a_voter_that_falls_silent_is_given_up(monkeypatch: pytest.MonkeyP
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         frames = FrameReader(LIMITS.frame_bytes_max)
-        hello = Hello((1, 1), SpeakerKind.PEER, CLUSTER, "a", "0" * 12)
+        hello = Hello((3, 3), SpeakerKind.PEER, CLUSTER, "a", "0" * 12)
         writer.write(encode_frame(hello))
         while data := await reader.read(65536):
             frames.feed(data)

@@ -1,4 +1,4 @@
-"""A client's secret goes to voters alone, and an upgrade node by node goes on meanwhile."""
+"""A client's secret goes to voters alone."""
 
 from __future__ import annotations
 
@@ -29,13 +29,12 @@ from tests.voter.cluster import CLUSTER, Cluster
 
 SECRET = "a secret of enough characters"
 FAST = replace(LIMITS, connect_timeout_s=0.3)
-# As release 0.1.0 sends them.
-OLD_CLIENT = ["hello", [1, 1], "client", CLUSTER, "", "", [], None, [], [], [], [SECRET], 1]
-OLD_VOTER = [
-    "hello", [1, 1], "peer", CLUSTER, "a", "aaaaaaaaaaaa", ["a"], ["a.aaaaaaaaaaaa"], [], ["a.aaaaaaaaaaaa"],
+CLIENT_HELLO = ["hello", [1, 3], "client", CLUSTER, "", "", [], None, [], [], [], [SECRET], 1]
+VOTER_HELLO = [
+    "hello", [1, 3], "peer", CLUSTER, "a", "aaaaaaaaaaaa", ["a"], ["a.aaaaaaaaaaaa"], [], ["a.aaaaaaaaaaaa"],
     [["a", ["127.0.0.1", 7001]]], [], 1,
 ]  # fmt: skip
-OLD_CALL = ["call", 1, ["submit", ["put", b"group\0orders\0m\0x", b"v", 0]]]
+CALL = ["call", 1, ["submit", ["put", b"group\0orders\0m\0x", b"v", 0]]]
 
 
 def frame(content: list[Any]) -> bytes:
@@ -76,7 +75,7 @@ async def listener(*says: list[Any]) -> AsyncIterator[tuple[Address, list[list[A
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "says",
-    [[], [[*OLD_VOTER[:3], "other", *OLD_VOTER[4:]]], [OLD_CLIENT]],
+    [[], [[*VOTER_HELLO[:3], "other", *VOTER_HELLO[4:]]], [CLIENT_HELLO]],
     ids=["nothing", "another cluster", "a client"],
 )
 async def test_only_a_voter_of_the_cluster_is_shown_a_secret(says: list[list[Any]]) -> None:
@@ -91,9 +90,8 @@ async def test_only_a_voter_of_the_cluster_is_shown_a_secret(says: list[list[Any
     assert SECRET not in str(heard)
 
 
-async def test_a_voter_of_the_first_release_is_shown_it_before_anything_is_asked() -> None:
-    """That release takes the secrets of a client's newest hello."""
-    async with listener(OLD_VOTER) as (address, heard):
+async def test_a_voter_is_shown_it_in_a_second_hello_before_any_call() -> None:
+    async with listener(VOTER_HELLO) as (address, heard):
         caller = await VoterConnection.dial(CLUSTER, address, LIMITS, secrets=(SECRET,))
         caller.ask(Submit(LeaseGrant(LeaseId(1), 1)))
         async with asyncio.timeout(5):
@@ -111,15 +109,14 @@ class Restricted(Cluster):
         return replace(super().config(name), allow=(AccessRule("orders", secret=SECRET),))
 
 
-async def test_a_client_of_the_first_release_is_admitted(tmp_path: Path) -> None:
-    """It shows its secret in its first hello."""
+async def test_a_secret_in_the_first_hello_also_admits_a_client(tmp_path: Path) -> None:
     one = Restricted(tmp_path, "a")
     await one.start()
     try:
         await one.leader()
         for secrets, outcome in (([SECRET], "done"), ([], "refused")):
             reader, writer = await asyncio.open_connection(*one.addresses["a"])
-            writer.write(frame([*OLD_CLIENT[:11], secrets, 1]) + frame(OLD_CALL))
+            writer.write(frame([*CLIENT_HELLO[:11], secrets, 1]) + frame(CALL))
             while (answer := await read(reader))[0] == "hello":
                 pass
             writer.transport.abort()
@@ -134,12 +131,12 @@ async def test_a_secret_that_leaves_the_host_in_the_clear_is_told(
 ) -> None:
     """For one release: then it stays here, unless the URL says that it may go."""
     beyond = [
-        *OLD_VOTER[:10],
+        *VOTER_HELLO[:10],
         [["a", ["192.0.2.1", 7001]]],
         [],
         1,
     ]  # an address for documentation: nothing is there
-    for says, insecure, told in ((beyond, False, True), (beyond, True, False), (OLD_VOTER, False, False)):
+    for says, insecure, told in ((beyond, False, True), (beyond, True, False), (VOTER_HELLO, False, False)):
         caplog.clear()
         async with listener(says) as (address, _):
             engine = close_later(await open_remote([address], CLUSTER, None, (SECRET,), insecure=insecure))

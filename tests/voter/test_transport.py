@@ -13,7 +13,6 @@ from pathlib import Path
 from random import Random
 from unittest.mock import Mock
 
-import msgspec
 import pytest
 
 from incumbent.consensus.api import Envelope, Membership, Message, Note
@@ -179,25 +178,6 @@ async def test_nothing_small_waits_behind_what_is_large() -> None:
         carried.resume_reading()
         await until(lambda: len(b.messages) == 13)
         assert [message for _, message in b.messages[1:]] == large
-
-
-async def test_a_voter_of_the_first_wire_version_is_dialled_once() -> None:
-    """It would take a second connection for the successor of the first."""
-    async with peers("a", "b") as (a, b):
-        await until(lambda: a.network._links["b"].bulk)
-        b.network.abort()
-        old = Peer("b", {"a": a.address, "b": b.address}, formed=Membership(frozenset({a.id, b.id})))
-        old.network._hello = msgspec.structs.replace(old.hello, versions=(1, 1))
-        await old.open()
-        old.start()
-        await until(old.network.heard)
-        await until(
-            lambda: (link := a.network._links["b"]).outgoing and link.outgoing.hello.versions == (1, 1)
-        )
-        a.network.send([Envelope(old.id, b"bulk"), Envelope(old.id, b"small")])
-        await until(lambda: len(old.messages) == 2)
-        assert (a.network._links["b"].bulk, old.network._links["a"].incoming_bulk) == (None, None)
-        await old.network.close()
 
 
 async def test_what_the_dead_sent_last_does_not_look_like_a_sign_of_life() -> None:

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from incumbent.engines.api import CELL_BYTES_MIN, CellWrite
+from incumbent.engines.api import CellWrite
 from incumbent.engines.cluster.layout import groups_range
 from incumbent.engines.cluster.remote import open_remote
 from incumbent.engines.conformance.harness import request_id
@@ -16,9 +16,6 @@ from incumbent.errors import NotAllowed, Overloaded
 from incumbent.kv.api import Range
 from incumbent.node.limits import Limits
 from incumbent.voter.transport.access import AccessRule
-from tests.releases import workloads
-from tests.releases.processes import free_address, voter, worker
-from tests.releases.trees import released_env
 from tests.voter.cluster import CLUSTER, Cluster
 
 pytestmark = pytest.mark.slow
@@ -118,43 +115,3 @@ async def test_a_burst_beyond_the_voters_limit_completes(tmp_path):
         session = await engine.open_session(600, request_id())
         members = await asyncio.gather(*(engine.join(session, f"g{n}", "r", b"") for n in range(2500)))
         assert sorted(await names(engine)) == sorted(member.group for member in members)
-
-
-@pytest.mark.long
-@pytest.mark.timeout(240)
-@pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])  # their voters can't list elections
-async def test_voters_and_clients_of_earlier_releases(version, tmp_path):
-    old, address = released_env(version), free_address()
-    host, port = address.split(":")
-    (tmp_path / "secret").write_text(SECRET)
-    (tmp_path / "voter.toml").write_text(
-        f'[[allow]]\noperator = true\nsecret_file = "{tmp_path / "secret"}"\n'
-    )
-    flags = ("--peers", f"a={address}", "--config", tmp_path / "voter.toml")
-    url = f"cluster://{address}"
-    async with (
-        voter("a", tmp_path / "a", address, *flags, env=old),
-        worker(old) as old_client,
-        AsyncExitStack() as stack,
-    ):
-        tokens = [await old_client(workloads.lead_once, url, "old")]
-        engine = await connect(stack, (host, int(port)), secrets=[SECRET])
-        with pytest.raises(NotAllowed, match="upgrade the voters"):
-            await names(await connect(stack, (host, int(port))))
-
-        large = [CellWrite(f"c{n}", bytes(CELL_BYTES_MIN), None) for n in range(12)]
-        for group in ("large-1", "large-2", "large-3"):  # more than one frame holds
-            await engine.write_cells(group, large, None)
-        groups = [group async for page in engine.list_groups() for group in page]
-        assert [len(group.cells) for group in groups if group.name.startswith("large")] == [12] * 3
-        assert workloads.ELECTION in [group.name for group in groups]
-
-        async with aclosing(engine.watch_groups()) as changed:
-            assert await anext(changed) is None
-            for group in groups:
-                cells = {name: (await engine.read_cell(group.name, name)).version for name in group.cells}
-                assert await engine.prune_group(group.name, cells)
-            assert await anext(changed) is None
-        assert await names(engine) == []
-        tokens += [await workloads.lead_once(url, "new"), await old_client(workloads.lead_once, url, "old")]
-        assert tokens == sorted(set(tokens))

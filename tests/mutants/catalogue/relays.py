@@ -16,7 +16,7 @@ RELAYS = (
     Mutant(
         "relay: a follower only redirects",
         RELAY,
-        "        return leader if is_wanted else None",
+        "        return leader if call.relay else None",
         "        return None",
         (SIMULATION,),
     ),

@@ -308,7 +308,6 @@ class ClusterEngine:
         return True
 
     async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
-        """Voters before 0.3.0 do not name the groups, so each of their changes yields None."""
         key, end = groups_range(prefix)
         after = (await self._read(Range(INCARNATION_KEY))).revision
         yield None

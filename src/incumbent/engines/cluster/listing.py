@@ -7,11 +7,9 @@ from typing import Final
 
 from incumbent.engines.api import GROUPS_PER_PAGE_MAX, StoredGroup
 from incumbent.engines.cluster.layout import CELL, LEFT, cell_key, groups_range, members_range, split_key
-from incumbent.errors import InvalidInput, NotAllowed
 from incumbent.kv.api import Compare, Condition, DeleteRange, Is, Range, Result, Txn
 
 KEYS_PER_PAGE: Final = GROUPS_PER_PAGE_MAX
-SHRINK_FACTOR: Final = 8
 
 
 async def list_groups(
@@ -19,22 +17,9 @@ async def list_groups(
 ) -> AsyncGenerator[Sequence[StoredGroup], None]:
     """A group's keys are adjacent, so it is complete when a key of the next group appears."""
     start, end = groups_range(prefix)
-    limit = KEYS_PER_PAGE
     found: dict[str, list[str]] = {}
     while True:
-        try:
-            kvs = (await read_keys(Range(start, end, limit))).results[0].kvs
-        except InvalidInput:
-            # Voters before 0.3.0 also send the values, which may not fit into one frame.
-            if limit == 1:
-                raise
-            limit = max(1, limit // SHRINK_FACTOR)
-            continue
-        except NotAllowed as error:
-            raise NotAllowed(
-                "the cluster's leader runs an earlier release, where access rules let only operators list "
-                "elections; upgrade the voters, or connect with an operator's credentials"
-            ) from error
+        kvs = (await read_keys(Range(start, end, KEYS_PER_PAGE))).results[0].kvs
         group = None
         for kv in kvs:
             group, kind, name = split_key(kv.key)

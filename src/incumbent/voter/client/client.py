@@ -272,7 +272,7 @@ class ClusterClient:
                 case _:
                     assert_never(outcome)
             is_stuck = isinstance(outcome, AnswerRefused) and loop.time() - began_s > NEXT_ADDRESS_S
-            if is_stuck:  # the connected voters may be a partitioned minority, or too old to relay
+            if is_stuck:  # the connected voters may be a partitioned minority
                 self._pool.redial(self._pool.remote_voters())
             report_retry(EngineUnavailable(trouble))
             await self._pause(news, min(deadline - loop.time(), backoff.next_s()))

@@ -133,7 +133,7 @@ class VoterPool:
         return found
 
     def _best_open(self, wanted: str) -> tuple[str, VoterConnection] | None:
-        """Without a relay that has worked, the choice is random: a voter may be too old to relay, or partitioned."""
+        """Without a relay that has worked, the choice is random: a voter may be partitioned."""
         connections = {name: each for name in self.remote_voters() if (each := self.get(name))}
         for name in (wanted, self.relay):
             if name in connections:

@@ -149,7 +149,7 @@ class CallServer:
 
     def _start(self, connection: FrameConnection, call: Call, request: Request, tell: Tell) -> None:
         assert self.driver is not None
-        if self.relay is not None and (leader := self.relay.leader_for(connection, call)) is not None:
+        if self.relay is not None and (leader := self.relay.leader_for(call)) is not None:
             self.relay.send(connection, leader, request, tell)
         else:
             self.driver.call(request, tell)

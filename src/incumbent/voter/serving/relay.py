@@ -3,8 +3,7 @@
 A request is sent on once, unchanged, and marked so that its receiver never relays it. The client gets the leader's
 response, or an unknown outcome if that was lost. A lease is unaffected: its holder counts from before it sent the renewal.
 
-`calls` has checked the client's permissions by then. The leader checks them again, with the client's credentials. A leader
-of 0.6.0 or earlier ignores those, so only the follower's rules apply there.
+`calls` has checked the client's permissions by then. The leader checks them again, with the client's credentials.
 """
 
 from __future__ import annotations
@@ -12,10 +11,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import nullcontext
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, assert_never
-from weakref import WeakKeyDictionary
 
 from incumbent.ids import NodeId, name_of
 from incumbent.kv.api import NO_LEASE, ReportDigest
@@ -47,17 +44,6 @@ READS_AT_ONCE_MAX: Final = 32
 """Further reads wait, so that their responses fit the leader's buffer for one connection unless they average 512 KiB."""
 RELAY_TIMEOUT_S: Final = 30.0
 """For a leader that responds to pings, but not to a command. Far longer than a client waits for a slow commit."""
-RETURN_MIN_S: Final = 0.25
-RETURN_MAX_S: Final = 5.0
-"""A client of 0.6.0 that returns within this range after a redirect has failed to reach the leader. An earlier request may
-have been sent before the redirect arrived, and a later one says nothing about it."""
-
-
-@dataclass(slots=True)
-class _Redirect:
-    term: int
-    sent_s: float
-    has_failed: bool = False
 
 
 class Relay:
@@ -75,17 +61,15 @@ class Relay:
         self._read_turns = asyncio.Semaphore(READS_AT_ONCE_MAX)
         self._problem = ""  # why the leader was last unreachable; empty after a success
         self._tasks: set[asyncio.Task[AnswerOutcome]] = set()
-        self._redirects = WeakKeyDictionary[FrameConnection, _Redirect]()
 
-    def leader_for(self, connection: FrameConnection, call: Call) -> NodeId | None:
+    def leader_for(self, call: Call) -> NodeId | None:
         """The leader to relay this call to. None: the local voter handles it, or redirects the client."""
         leader = self._driver.summary().leader  # unlike `leadership`, current during a slow write
         if leader in (None, self._driver.me) or call.origin is not None:
             return None
         if isinstance(call.request, Submit) and isinstance(call.request.command, ReportDigest):
             return None  # the leader accepts a digest on the strength of the sender's own certificate
-        is_wanted = self._seems_partitioned(connection, call) if call.relay is None else call.relay
-        return leader if is_wanted else None
+        return leader if call.relay else None
 
     def send(
         self,
@@ -133,19 +117,6 @@ class Relay:
                 logger.warning(
                     "node=%s cannot relay requests to the leader: %s", name_of(self._driver.me), why
                 )
-
-    def _seems_partitioned(self, connection: FrameConnection, call: Call) -> bool:
-        """Clients up to 0.6.0 cannot ask for a relay. They stay with a voter that serves them, so it does until the next election."""
-        term = self._driver.leadership.term
-        now_s = asyncio.get_running_loop().time()
-        redirect = self._redirects.get(connection)
-        is_recent = redirect is not None and (redirect.has_failed or now_s - redirect.sent_s <= RETURN_MAX_S)
-        if redirect is None or redirect.term != term or not is_recent:
-            redirect = self._redirects[connection] = _Redirect(term, now_s)
-        # A client that renews has found a leader before, and its lease may not outlast another attempt.
-        if isinstance(call.request, Renew) or now_s - redirect.sent_s >= RETURN_MIN_S:
-            redirect.has_failed = True
-        return redirect.has_failed
 
     def _on_done(self, tell: Callable[[RequestResult], None], task: asyncio.Task[AnswerOutcome]) -> None:
         self._tasks.discard(task)

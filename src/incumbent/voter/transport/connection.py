@@ -221,7 +221,7 @@ class FrameConnection(asyncio.Protocol):
                     RefuseCode.PROTOCOL,
                     "frame",
                     str(error),
-                    "only voters and clients of an incumbent cluster of the same version may connect here",
+                    "only incumbent's voters and clients may connect here, and their releases may differ by one at most",
                 )
             )
 

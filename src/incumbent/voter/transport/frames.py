@@ -6,8 +6,7 @@ a frame are ignored. Then voters send PeerMessages on the connections that they 
 sender closes deliberately. If a peer's connection closes without it, its process has probably died.
 `connection` sends and receives frames, `transport` and `calls` handle them.
 
-A voter sends a new Hello when the members or their addresses change, and since release 0.6.0 also to its connected clients.
-Every release accepts that.
+A voter sends a new Hello when the members or their addresses change, also to its connected clients.
 """
 
 from __future__ import annotations
@@ -32,12 +31,9 @@ from incumbent.net.framing import MALFORMED, FrameCodec
 from incumbent.node.api import RefusedReason
 from incumbent.voter.transport.operator_frames import OperatorAnswer, OperatorRequest
 
-WIRE_VERSION_MIN: Final = 1
+WIRE_VERSION_MIN: Final = 3
 WIRE_VERSION_MAX: Final = 3
-"""Both sides use the highest version that both know. Since version 2 a voter can dial a second, `bulk` connection to another voter.
-Since version 3 a voter sends Pongs on the connections that other voters dialled."""
-BULK_VERSION: Final = 2
-PONG_VERSION: Final = 3
+"""Both sides use the highest version that both know. Version 3 is that of release 0.4.0 and later."""
 FRAME_BYTES_MAX: Final = 8 << 20
 HELLO_BYTES_MAX: Final = 16 << 10
 """The largest first frame: a stranger cannot make a node buffer more."""
@@ -87,7 +83,7 @@ class Refuse(msgspec.Struct, frozen=True, array_like=True, tag="refuse"):
 class Bye(msgspec.Struct, frozen=True, array_like=True, tag="bye"):
     """The sender closes deliberately; its process has not died."""
 
-    # To a client: calls that have no answer by now were never started. Voters before 0.3.0 don't say so.
+    # To a client: calls that have no answer by now were never started.
     answered_all: bool = False
 
 
@@ -104,7 +100,7 @@ class Submit(msgspec.Struct, frozen=True, array_like=True, tag="submit"):
 class Read(msgspec.Struct, frozen=True, array_like=True, tag="read"):
     query: Query
     lease: LeaseId = NO_LEASE
-    # For a Range: omit the values, and the keys that the client may not see. Voters before 0.3.0 ignore this.
+    # For a Range: omit the values, and the keys that the client may not see.
     keys_only: bool = False
 
 
@@ -124,11 +120,9 @@ class OriginalClient(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True, tag="call"):
-    """Releases up to 0.6.0 neither send nor read `relay` and `origin`."""
-
     id: int  # chosen by the client, unique on its connection
     request: Request
-    relay: bool | None = None  # whether a follower should pass the request to the leader; None: it decides
+    relay: bool = False  # whether a follower should pass the request to the leader
     origin: OriginalClient | None = None  # set by the follower that relays
 
 
@@ -161,7 +155,7 @@ class Watch(msgspec.Struct, frozen=True, array_like=True, tag="watch"):
     key: bytes
     end: bytes | None
     after: Revision
-    with_keys: bool = False  # name the changed keys that the client may see. Voters before 0.3.0 ignore this
+    with_keys: bool = False  # name the changed keys that the client may see
 
 
 class Unwatch(msgspec.Struct, frozen=True, array_like=True, tag="unwatch"):
@@ -194,7 +188,7 @@ class LeaderAnnounced(msgspec.Struct, frozen=True, array_like=True, tag="led"):
     term: int
     leader: NodeId
     address: Address | None
-    # The sender is about to transfer its leadership, so it will answer even after another voter leads. Since 0.3.0.
+    # The sender is about to transfer its leadership, so it will answer even after another voter leads.
     transferring: bool = False
 
 

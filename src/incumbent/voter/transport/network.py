@@ -36,8 +36,6 @@ from incumbent.voter.transport.certificates import examine_certificate
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.voter.transport.formation import examine, id_of
 from incumbent.voter.transport.frames import (
-    BULK_VERSION,
-    PONG_VERSION,
     Bye,
     Frame,
     Hello,
@@ -322,10 +320,10 @@ class Network:
                 if bulk:
                     link.bulk = connection
                     return
-                if link.outgoing is not connection and frame.versions[1] >= BULK_VERSION:
+                if link.outgoing is not connection:
                     self._keep_bulk(link, connection)
-                if link.outgoing is not connection and link.dialled_with != self._hello:
-                    connection.send(self._hello)  # it was announced during the handshake
+                    if link.dialled_with != self._hello:
+                        connection.send(self._hello)  # it was announced during the handshake
                 link.outgoing = connection
                 self._note(link, "connected", frame.disk)
                 self._on_hello(frame)
@@ -544,8 +542,7 @@ class Network:
     ) -> None:
         is_first = connection.hello is None
         connection.opened(hello)
-        version = min(hello.versions[1], self._hello.versions[1])
-        if is_first and hello.kind is SpeakerKind.PEER and version >= PONG_VERSION:
+        if is_first and hello.kind is SpeakerKind.PEER:
             pongs(connection, self._limits)
 
     def _refuse_peer(self, link: PeerLink | None, connection: FrameConnection, refuse: Refuse) -> None:
