@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import subprocess
-import sys
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
@@ -25,7 +23,6 @@ from tests.engines.etcd.engines import PATIENCE_S, enable_logins, engine_on, fir
 from tests.engines.etcd.process import Candidates
 from tests.engines.etcd.service import EtcdService, serving
 from tests.engines.etcd.test_logins import CHEAP, RIGHTS, add_user
-from tests.releases.trees import released_env
 from tests.servers.etcd import VERSIONS, etcd
 from tests.servers.stalls import stalled_disk
 
@@ -328,46 +325,6 @@ async def test_a_delayed_join_stays_void_after_a_move(service: EtcdService, engi
     await engine.leave(member)
     await revoke(engine, old)
     assert not (await engine._store.submit(late, timeout=PATIENCE_S)).succeeded
-
-
-async def test_the_first_lease_is_granted_again(service: EtcdService, engine: EtcdEngine) -> None:
-    session, member = await moved(service, engine)
-    await revoke(engine, lease_of(member.id))
-    for _ in range(2):
-        await engine.renew(session)
-        await settled(engine)
-    assert await engine._store.granted(lease_of(member.id), timeout=PATIENCE_S) == session.ttl
-
-
-EVICT = """
-import asyncio, sys
-from incumbent.engines import registry
-
-async def main(url, group, member, revision, ref):
-    engine = await registry.connect(url)
-    assert await engine.remove(group, member, int(revision))
-    await engine.end_session(bytes.fromhex(ref))
-    await engine.close()
-
-asyncio.run(main(*sys.argv[1:]))
-"""
-
-
-@pytest.mark.long
-@pytest.mark.timeout(240)
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
-async def test_an_earlier_release_evicts_a_moved_member_and_reads_its_reference(
-    service: EtcdService, engine: EtcdEngine, release: str
-) -> None:
-    environment = released_env(release)
-    session, member = await moved(service, engine)
-    await revoke(engine, lease_of(member.id))
-    for _ in range(2):
-        await engine.renew(session)
-        await settled(engine)
-    words = [service.url(path="/t"), member.group, member.id, str(member.revision), session.ref.hex()]
-    subprocess.run([sys.executable, "-c", EVICT, *words], env=environment, check=True)
-    assert not (await engine.roster(member.group)).members
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -283,14 +283,6 @@ ETCD: Final[tuple[Mutant, ...]] = (
         promises=("P58",),
     ),
     Mutant(
-        "a moved session's first lease is not restored",
-        LEASES,
-        "        if lease.first_gone:\n",
-        "        if False:\n",
-        (on_etcd("moves.py::test_the_first_lease_is_granted_again"),),
-        promises=("P58",),
-    ),
-    Mutant(
         "a join passes under a lease that its session has left",
         MEMBERS,
         "                Condition(session, Compare.LEASE, Is.EQUAL, under),\n",

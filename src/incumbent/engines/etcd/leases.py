@@ -16,7 +16,7 @@ at a time should renew a session, because another one can't tell whether a move 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -49,8 +49,6 @@ class _Lease:
     term: int = 0  # the lease was granted in this Raft term or a later one
     source: LeaseId | None = None  # the previous lease, until it is known to have no keys
     moving: asyncio.Task[None] | None = None
-    keeping: asyncio.Task[None] | None = None
-    first_gone: bool = False  # the session's first lease was not found
 
 
 class SessionLeases:
@@ -107,8 +105,6 @@ class SessionLeases:
                 if lease.id == renewed:
                     lease.id, lease.term, lease.source = target, renewal.term, renewed
             else:
-                if renewed != session and (lease.keeping is None or lease.keeping.done()):
-                    lease.keeping = self._start(self._keep_first(session, lease, renewal.ttl_s))
                 return key.create_revision, incarnation
         raise EngineUnavailable("etcd elected a new leader during each attempt to renew")
 
@@ -116,7 +112,7 @@ class SessionLeases:
         if lease.source is None:
             return
         if lease.moving is None or lease.moving.done():
-            lease.moving = self._start(self._move(session, lease, lease.source))
+            lease.moving = self._start_move(session, lease, lease.source)
         moving = lease.moving
         await asyncio.wait({moving}, timeout=timeout_s)
         if not moving.done() or moving.cancelled():
@@ -173,18 +169,9 @@ class SessionLeases:
                 if error is not None:
                     raise error
 
-    async def _keep_first(self, session: LeaseId, lease: _Lease, ttl_s: int) -> None:
-        """Releases before 0.3.0 can evict a member only while the lease in its name exists. A missing lease is granted
-        again after the next renewal, because somebody may be ending the session."""
-        if lease.first_gone:
-            await self._store.grant(session, ttl_s, timeout=self._timeout_s)
-        lease.first_gone = not await self._store.keep_alive(session, timeout=self._timeout_s)
-
     async def end(self, reference: EtcdReference, *, timeout: float) -> bool:
         """As `revoke_session`, and also ends the members that an unfinished move has left behind."""
         lease = self._lease(reference.lease)
-        if lease.keeping is not None:
-            lease.keeping.cancel()
         ended = await revoke_session(self._store, reference, lease.source, timeout=timeout)
         self._leases.pop(reference.lease, None)
         return ended
@@ -205,8 +192,8 @@ class SessionLeases:
             del self._leases[next(settled, next(iter(self._leases)))]
         return lease
 
-    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = start_task(work, name="incumbent maintains an etcd lease")
+    def _start_move(self, session: LeaseId, lease: _Lease, source: LeaseId) -> asyncio.Task[None]:
+        task = start_task(self._move(session, lease, source), name="incumbent maintains an etcd lease")
         self._tasks.add(task)
         task.add_done_callback(self._on_done)
         return task
@@ -214,7 +201,7 @@ class SessionLeases:
     def _on_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
-            task.exception()  # the next renewal retries; only the errors of a move reach its caller
+            task.exception()  # the next renewal retries
 
 
 async def revoke_session(
