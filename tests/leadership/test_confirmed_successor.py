@@ -75,7 +75,7 @@ def test_a_handover_fails_if_the_successor_dies_after_the_leaders_term(verb):
 
 
 @pytest.mark.parametrize("verb", ["handover", "handover to any"])
-def test_a_handover_succeeds_although_an_earlier_release_replies_not_ready_after_it(verb, monkeypatch):
+def test_a_handover_succeeds_although_the_leader_replies_not_ready_after_it(verb, monkeypatch):
     async def fail_after_the_term(_):
         raise EngineUnavailable("this cluster object is closed")
 
