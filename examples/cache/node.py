@@ -8,6 +8,7 @@ import incumbent
 from incumbent.errors import NotOwner
 from incumbent.recipes.cache_ring import CacheRing
 
+client = incumbent.Client(Path.cwd() / "election", ttl=2)  # short, so that step 5 is quick
 name, port = sys.argv[1:]
 kept = {}  # key -> the epoch of its slot, and the value
 
@@ -36,13 +37,10 @@ async def answer(ring, reader, writer):
 
 
 async def main():
-    async with incumbent.connect(f"local://{Path.cwd()}/election", ttl=2.0, guardian=True) as cluster:
-        ring = CacheRing(cluster, "customers", node=name, address=f"127.0.0.1:{port}")
-        async with ring.join():
-            server = await asyncio.start_server(
-                lambda *streams: answer(ring, *streams), "127.0.0.1", int(port)
-            )
-            await server.serve_forever()
+    ring = CacheRing(client, "customers", node=name, address=f"127.0.0.1:{port}")
+    async with ring.join():
+        server = await asyncio.start_server(lambda *streams: answer(ring, *streams), "127.0.0.1", int(port))
+        await server.serve_forever()
 
 
 asyncio.run(main())

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass, replace
 from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType
@@ -174,6 +174,14 @@ def check_url(url: str | ResolvedUrl, *, require: Iterable[str] = ()) -> None:
             package.check_engine_url(url.text)
     elif hasattr(package, "check_driver"):
         package.check_driver(url.settings)
+
+
+def without_server(url: ResolvedUrl) -> ResolvedUrl:
+    """Return the URL for a second connection of this process, which must not start an embedded server again."""
+    package = import_module(_find(url.scheme)[0])
+    if url.settings is None or not hasattr(package, "client_settings"):
+        return url
+    return replace(url, settings=package.client_settings(url.settings))
 
 
 async def try_out(url: str) -> Engine:

@@ -1,10 +1,10 @@
-"""Lets one lock or semaphore class work with both kinds of cluster."""
+"""Lets one lock, semaphore or data system class work with both kinds of cluster."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
-from typing import Any, Generic, Protocol, TypeVar, cast
+from contextlib import AbstractAsyncContextManager, nullcontext
+from typing import Any, Generic, Protocol, TypeIs, TypeVar, cast
 
 from incumbent.leadership.blocking import blocking
 from incumbent.leadership.blocking.remote import BeforeBlock, Remote, TimedBlock
@@ -34,13 +34,25 @@ class Home(Protocol[R_co]):
     async def read_async(self, read: Callable[[R_co], Awaitable[T]], unknown: U) -> T | U: ...
 
 
+def is_blocking(cluster: Cluster | blocking.Cluster) -> TypeIs[blocking.Cluster]:
+    """Whether it is a client, or another blocking cluster. It may be behind a proxy."""
+    return hasattr(cluster, "_connection") and not hasattr(cluster, "_context")
+
+
+def on_running_loop(cluster: Cluster | blocking.Cluster) -> AbstractAsyncContextManager[Cluster]:
+    """Provide the cluster itself, or for a client, one with its settings that lives on the running event loop."""
+    if is_blocking(cluster):
+        return blocking.connection_of(cluster)().on_running_loop()
+    return nullcontext(cluster)
+
+
 def home_of(
     cluster: Cluster | blocking.Cluster, make: Callable[[Cluster], R], before_block: BeforeBlock
 ) -> Home[R]:
     """Create an object with `make`, for either kind of cluster."""
-    if hasattr(cluster, "_connection") and not hasattr(cluster, "_context"):  # it may be behind a proxy
+    if is_blocking(cluster):
         return Remote(blocking.connection_of(cluster), make, before_block=before_block)
-    return _Local(context_of(cluster), make(cast(Cluster, cluster)))
+    return _Local(context_of(cluster), make(cluster))
 
 
 class _Local(Generic[R]):

@@ -18,6 +18,7 @@ from incumbent.leadership.campaign.run import WaitingWork
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.state.member_value import candidate_of
 from incumbent.leadership.term import Term
+from incumbent.recipes.node_cluster import AnyCluster, NodeCluster
 from incumbent.recipes.planned_cell import PlannedCell
 from incumbent.recipes.view import View, decode, encode
 from incumbent.system import callbacks
@@ -33,13 +34,20 @@ class Ring:
     never have two owners, use `CacheRing`.
 
     Args:
-        cluster: The cluster object from `incumbent.connect`.
+        cluster: An `incumbent.Client`, or another cluster object.
         name: The ring's name, shared by all its nodes.
         node: This node's name.
     """
 
-    def __init__(self, cluster: Cluster, name: str, *, node: str) -> None:
-        self._election = cluster.election(name, candidate=node, fenced=True)
+    def __init__(self, cluster: AnyCluster, name: str, *, node: str) -> None:
+        self._name = name
+        self._node = node
+        self._cluster = NodeCluster(cluster, self._attach)
+        cluster.election(name, candidate=node)  # checks the names
+
+    def _attach(self, cluster: Cluster) -> None:
+        name = self._name
+        self._election = cluster.election(name, candidate=self._node, fenced=True)
         self._cell = PlannedCell(context_of(cluster), name, name, CELL, partial(decode, epoch=0))
 
     async def serve(self, work: Callable[[Term], Awaitable[object]] | None = None) -> None:
@@ -57,7 +65,8 @@ class Ring:
                 await callbacks.call_async("work", work, term)
                 await asyncio.Event().wait()
 
-        await self._election.run(lead)
+        async with self._cluster.connected():
+            await self._election.run(lead)
 
     async def views(self) -> AsyncGenerator[View, None]:
         """Yield the current view, if there is one, and then each newer one.
@@ -70,7 +79,7 @@ class Ring:
             EngineUnavailable: The cluster object was closed.
         """
         seen = 0
-        async with aclosing(self._cell.cells()) as cells:
+        async with self._cluster.connected(), aclosing(self._cell.cells()) as cells:
             async for cell in cells:
                 if cell.value is not None and cell.version > seen:
                     seen = cell.version

@@ -97,6 +97,14 @@ def read_settings(url: str | EngineUrl) -> RemoteSettings | VoterConfig:
     return parse_remote(parsed) if parsed.hosts else parse(parsed)
 
 
+def client_settings(settings: RemoteSettings | VoterConfig) -> RemoteSettings:
+    """How a process reaches the cluster of a voter that it already runs."""
+    if isinstance(settings, RemoteSettings):
+        return settings
+    seeds = [settings.peers[settings.node], *settings.peers.values()]
+    return RemoteSettings(list(dict.fromkeys(seeds)), settings.cluster, settings.tls, None, settings.insecure)
+
+
 def parse_remote(parsed: EngineUrl) -> RemoteSettings:
     """Raises InvalidInput."""
     parsed.allow_options(REMOTE_OPTIONS)

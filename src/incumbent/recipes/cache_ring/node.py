@@ -29,6 +29,7 @@ from incumbent.recipes.cache_ring.slots import (
 )
 from incumbent.recipes.engine_needs import check_cell, check_guarantees
 from incumbent.recipes.lasting_member import LastingMember, membership_id
+from incumbent.recipes.node_cluster import AnyCluster, NodeCluster
 from incumbent.recipes.planned_cell import PlannedCell
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
@@ -82,7 +83,7 @@ class CacheRing:
     only while its latest view assigns the slot to it and its lease is valid. A partitioned node therefore
     stops before another one starts, and a key can briefly have no owner. For example::
 
-        ring = CacheRing(cluster, "sessions", node="a", address="10.0.0.7:9000")
+        ring = CacheRing(client, "sessions", node="a", address="10.0.0.7:9000")
         async with ring.join():
             ...
             slot = await ring.admit(key, epoch)  # raises NotOwner, which names the owner
@@ -90,7 +91,7 @@ class CacheRing:
             slot.check()  # after every await, before responding
 
     Args:
-        cluster: The cluster object from `incumbent.connect`.
+        cluster: An `incumbent.Client`, or another cluster object.
         name: The name of the cache, shared by all its nodes.
         node: This node's name.
         address: Where clients reach this node. It is only published, not bound.
@@ -102,29 +103,40 @@ class CacheRing:
     """
 
     def __init__(
-        self, cluster: Cluster, name: str, *, node: str, address: str = "", weight: int = 1, zone: str = ""
+        self, cluster: AnyCluster, name: str, *, node: str, address: str = "", weight: int = 1, zone: str = ""
     ) -> None:
         if not 1 <= weight <= WEIGHT_MAX:
             raise InvalidInput("weight", f"is {weight}", f"pass a number from 1 to {WEIGHT_MAX}")
-        check_guarantees(f"cache {name}", cluster.guarantees)
-        needed = cache_bytes(len(f"{node}{address}{zone}".encode()))
-        check_cell("address", needed, cluster.guarantees, "use a shorter address and node name")
         self.address = address
         self.view = SlotView()
         """The newest view that this node has seen."""
-        self._context = context_of(cluster)
-        self._election = cluster.election(name, candidate=node, fenced=True)
-        self._group = cluster.election(f"membership/{name}", candidate=node).name
-        self._cell = PlannedCell(self._context, self._election.name, self._group, SLOTS_CELL, decode_slots)
+        self._name = name
         self._node = node
         self._said = _Said(address, weight, zone)
         self._member: LastingMember | None = None
         self._encoded = (self.view, encode_slots(self.view))  # for clients that are refused
         self._changed = asyncio.Event()  # set and replaced with each view
+        self._group = f"membership/{name}"
+        self._cluster = NodeCluster(cluster, self._attach)
+        cluster.election(self._group, candidate=node)  # checks the names
+
+    def _attach(self, cluster: Cluster) -> None:
+        name = self._name
+        check_guarantees(f"cache {name}", cluster.guarantees)
+        needed = cache_bytes(len(f"{self._node}{self.address}{self._said.zone}".encode()))
+        check_cell("address", needed, cluster.guarantees, "use a shorter address and node name")
+        self._context = context_of(cluster)
+        self._election = cluster.election(name, candidate=self._node, fenced=True)
+        self._cell = PlannedCell(self._context, name, self._group, SLOTS_CELL, decode_slots)
 
     @asynccontextmanager
     async def join(self) -> AsyncGenerator[None, None]:
         """Take part as a node during the ``async with`` block, and act as the coordinator when elected."""
+        async with self._cluster.connected(), self._joined():
+            yield
+
+    @asynccontextmanager
+    async def _joined(self) -> AsyncGenerator[None, None]:
         member = LastingMember(self._context, self._group, self._value(), ttl=self._context.lease_ttl)
         self._member = member
         tasks = []
@@ -202,9 +214,11 @@ class CacheRing:
     def _here(self) -> str:
         return "" if self._member is None else self._member.id
 
-    def views(self) -> AsyncGenerator[SlotView, None]:
+    async def views(self) -> AsyncGenerator[SlotView, None]:
         """Yield the current view, if there is one, and then each newer one. Clients can use this too."""
-        return self._cell.values()
+        async with self._cluster.connected(), aclosing(self._cell.values()) as views:
+            async for view in views:
+                yield view
 
     def _report(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
@@ -220,7 +234,7 @@ class CacheRing:
 
     async def _follow(self) -> None:
         """Take each new view. From that moment on nothing is served that the view gives away; then say so."""
-        async with aclosing(self.views()) as views:
+        async with aclosing(self._cell.values()) as views:
             async for view in views:
                 self.view = view
                 changed, self._changed = self._changed, asyncio.Event()

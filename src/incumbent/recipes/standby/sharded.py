@@ -5,16 +5,19 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from incumbent.engines.api import CellWrite
+from incumbent.engines.api import CellWrite, Engine
 from incumbent.errors import InvalidInput, VersionConflict
 from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.homes import on_running_loop
 from incumbent.leadership.pruning import SHARDS_CELL
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.log.insync import REPLICAS_MAX
+from incumbent.recipes.node_cluster import AnyCluster
 from incumbent.recipes.standby.cell import CELL
 from incumbent.recipes.standby.digests import is_pickle
 from incumbent.recipes.standby.host import StandbyHost, code_checksum
@@ -37,7 +40,7 @@ class ShardedStandby:
     its share of them.
 
     Args:
-        cluster: The cluster object from `incumbent.connect`.
+        cluster: An `incumbent.Client`, or another cluster object.
         name: The name that all nodes and clients share.
         node: This node's name, which must stay the same across restarts.
         nodes: The names of all nodes. They only determine which node is preferred for each shard.
@@ -57,7 +60,7 @@ class ShardedStandby:
 
     def __init__(
         self,
-        cluster: Cluster,
+        cluster: AnyCluster,
         name: str,
         *,
         node: str,
@@ -78,7 +81,9 @@ class ShardedStandby:
             raise InvalidInput("machine", "does not create a new state machine", "pass the class itself")
         if not isinstance(force, Collection) or not set(force) <= set(range(shards)):  # type: ignore[redundant-expr]
             raise InvalidInput("force", f"is {force!r}", "list the numbers of the shards, as in force=[0]")
-        self._context, self._group, self._directory = context_of(cluster), f"standby/{name}", Path(directory)
+        self._cluster = cluster
+        self._group = f"standby/{name}"
+        self._directory = Path(directory)
         self._port = SharedPort(name, StandbyHost(tls, node_names, is_node=True))
         self._shards = [
             _Shard(
@@ -113,16 +118,19 @@ class ShardedStandby:
         Raises:
             InvalidInput: The group or the directory has a different number of shards.
         """
-        await self._context.ask(self._check_mapping)
-        listener = self._port.listen(self._shards[0].address)
-        try:
-            await first_end(*(shard.serve() for shard in self._shards))
-        finally:
-            await listener.close()
+        async with on_running_loop(self._cluster) as cluster:
+            for shard in self._shards:  # before any of them serves, because they refer to each other
+                shard.use(cluster)
+            await context_of(cluster).ask(partial(self._check_mapping, cluster.engine))
+            listener = self._port.listen(self._shards[0].address)
+            try:
+                await first_end(*(shard.serve() for shard in self._shards))
+            finally:
+                await listener.close()
 
-    async def _check_mapping(self) -> None:
+    async def _check_mapping(self, engine: Engine) -> None:
         """The directory comes first, so that a wrong count is not stored in an engine that was emptied."""
-        engine, count = self._context.engine, str(len(self._shards))
+        count = str(len(self._shards))
         cell = await engine.read_cell(self._group, SHARDS_CELL)
         if cell.value is None and (await engine.read_cell(self._group, CELL)).value is not None:
             raise InvalidInput("name", "belongs to a Standby without shards", "use another name")
@@ -148,10 +156,15 @@ class _Shard(Standby):
     _batch_records = 256  # a shard gets only a part of the traffic, which would make many small writes
     _dumps_can_stop = False  # with a dump that isn't reproducible, each shard could stop a different node
 
-    def __init__(self, cluster: Cluster, name: str, keyed: KeyedMachines, priority: int, **rest: Any) -> None:
+    def __init__(
+        self, cluster: AnyCluster, name: str, keyed: KeyedMachines, priority: int, **rest: Any
+    ) -> None:
         super().__init__(cluster, name, machine=keyed, **rest)
         self.keyed, self._preference = keyed, Preference(priority=priority, preempt_delay=PREEMPT_S)
         self._code = code_checksum(type(keyed.new()))
+
+    def use(self, cluster: Cluster) -> None:
+        self._cluster.use(cluster)
 
     def _dumps_with_pickle(self) -> bool:
         return is_pickle(callbacks.call("dump", self.keyed.new().dump))

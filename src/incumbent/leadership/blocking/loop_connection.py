@@ -1,0 +1,80 @@
+"""A client's second connection, on an event loop of the application.
+
+A data system calls the application's code and reads its lease on that loop, so it can't use the client's own. All data
+systems of one client and loop share this connection, which closes after the last of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from asyncio import events
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from random import Random
+from typing import Any, Final
+
+from incumbent.errors import EngineUnavailable
+from incumbent.leadership.connect import Cluster
+from incumbent.leadership.support.engine_status import EngineStatus
+from incumbent.leadership.support.environment import until_answered
+from incumbent.system import native
+from incumbent.system.clock import BoottimeClock
+from incumbent.system.tasks import background_context, start_task
+
+CLOSE_POLL_S: Final = 0.01
+
+type Connect = Callable[[], AbstractAsyncContextManager[Cluster]]
+
+
+class LoopConnection:
+    """It connects once `former` has closed, because both would use one resume file. Only `close` is thread-safe."""
+
+    def __init__(self, connect: Connect, former: LoopConnection | None) -> None:
+        self.is_closing = False
+        self._loop = asyncio.get_running_loop()
+        self._users = 0
+        self._cluster: asyncio.Future[Cluster] = self._loop.create_future()
+        self.task = start_task(self._serve(connect, former), context=background_context())
+
+    @asynccontextmanager
+    async def used(self) -> AsyncIterator[Cluster]:
+        """Wait however long an outage lasts. Raises the errors that are permanent."""
+        self._users += 1
+        try:
+            ends: list[asyncio.Future[Any]] = [self._cluster, self.task]
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            if not self._cluster.done():
+                if self.task.cancelled():
+                    raise EngineUnavailable("this cluster object is closed")
+                self.task.result()
+            yield self._cluster.result()
+        finally:
+            self._users -= 1
+            if not self._users:
+                self._begin_closing()
+                await asyncio.wait([self.task])
+
+    def close(self, within_s: float) -> None:
+        """End the terms and disconnect. This only waits if the event loop can run meanwhile."""
+        with suppress(RuntimeError):  # the event loop is closed
+            self._loop.call_soon_threadsafe(self._begin_closing)
+        if events._get_running_loop() is self._loop:  # noqa: SLF001
+            return
+        deadline_s = time.monotonic() + within_s
+        while self._loop.is_running() and not self.task.done() and time.monotonic() < deadline_s:
+            native.sleep(CLOSE_POLL_S)
+
+    def _begin_closing(self) -> None:
+        if not self.is_closing:  # a second cancellation would interrupt the closing
+            self.is_closing = True
+            self.task.cancel()
+
+    async def _serve(self, connect: Connect, former: LoopConnection | None) -> None:
+        if former is not None:
+            await asyncio.wait([former.task])
+        async with AsyncExitStack() as stack:
+            status = EngineStatus(BoottimeClock())
+            cluster = await until_answered(lambda: stack.enter_async_context(connect()), Random(), status)
+            self._cluster.set_result(cluster)
+            await asyncio.Event().wait()
