@@ -1,4 +1,4 @@
-"""A job in each guide's application survives a database restart of 20 seconds, and then a deployment."""
+"""A job in each guide's application survives the database restart that its guide promises, and then a deployment."""
 
 import re
 import time
@@ -12,8 +12,7 @@ from tests.servers.postgres import PRIMARY, USER, postgres
 from tests.servers.redis import redis
 
 GUIDES = ROOT / "docs/frameworks"
-RESTART_S = 20
-LONGEST_TTL_S = 40
+TTL_S = 30
 JOB = """
 import os, time
 
@@ -81,8 +80,8 @@ def django(directory, database, stack):
 
 @pytest.mark.long
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("application", [fastapi, celery, django])
-def test_job_finishes_alone_after_a_database_restart_and_a_deployment(application, tmp_path):
+@pytest.mark.parametrize(("application", "restart_s"), [(fastapi, 20), (celery, 20), (django, 14)])
+def test_job_finishes_alone_after_a_database_restart_and_a_deployment(application, restart_s, tmp_path):
     (tmp_path / "job.py").write_text(JOB)
     with postgres(fsync="off") as database, ExitStack() as stack:
         server, command = application(tmp_path, database, stack)
@@ -96,9 +95,9 @@ def test_job_finishes_alone_after_a_database_restart_and_a_deployment(applicatio
         began_s = time.monotonic()
         database.shut_down()
         stack.enter_context(server.running(*command))
-        time.sleep(began_s + RESTART_S - time.monotonic())
+        time.sleep(began_s + restart_s - time.monotonic())
         database.start()
-        time.sleep(max(0, began_s + LONGEST_TTL_S + 2 - time.monotonic()))
+        time.sleep(max(0, began_s + TTL_S + 2 - time.monotonic()))
         old.terminate()
         time.sleep(2)
         (tmp_path / "finish").touch()

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from incumbent.durations import DEFAULT_TTL_S
 from incumbent.engines.api import TTL_MAX_S
 from incumbent.engines.examination import TRIAL_ATTEMPTS, Examination, Finding, Severity, plain_text
 from incumbent.engines.zookeeper import wire
@@ -32,7 +33,6 @@ LOSING: Final = (
     ((3, 9, 3), (3, 9, 4), "ZOOKEEPER-4925"),
 )
 """From the first version on, and before the second, an ensemble may lose acknowledged writes when a server comes back."""
-TTL_USUAL_S: Final = 5.0
 CLOCK: Final = (
     "monotonic: the leader times sessions with System.nanoTime, so wall clock changes have no effect; "
     "expiry is rounded up to the next tick"
@@ -162,10 +162,10 @@ def _about_sessions(told: list[ServerReport], shortest_ms: int, longest_ms: int)
             "by those that allow its full timeout; use the same settings on all servers"
         )
         findings.append(Finding(Severity.WARNING, "bounds-differ", words))
-    if not shortest_ms <= TTL_USUAL_S * 1000 <= longest_ms:
+    if not shortest_ms <= DEFAULT_TTL_S * 1000 < longest_ms:  # a session also includes the release delay
         bounds = f"{shortest_ms / 1000} to {longest_ms / 1000} s"
         words = (
-            f"a TTL of {TTL_USUAL_S} s is outside the allowed range of {bounds}; use another TTL, or change "
+            f"a TTL of {DEFAULT_TTL_S:g} s is outside the allowed range of {bounds}; use another TTL, or change "
             "tickTime or min/maxSessionTimeout"
         )
         findings.append(Finding(Severity.WARNING, "usual-ttl-refused", words))
@@ -238,7 +238,7 @@ async def _run_trial(
 
 async def _why_no_renewal(settings: ZooKeeperSettings, address: Address) -> str:
     """Continue an empty session on a new connection, as a renewal does. Returns "" unless the server cannot do that."""
-    timeout_ms = int(TTL_USUAL_S * 1000)
+    timeout_ms = int(DEFAULT_TTL_S * 1000)
     first = await attach(settings, address, timeout_ms, 0, wire.NOBODY)
     try:
         granted = first.attached

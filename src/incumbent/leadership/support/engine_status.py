@@ -25,8 +25,8 @@ from incumbent.text import get_logger
 log = get_logger("incumbent.leadership")
 _NUMBERS: Final = re.compile(r"\d+")
 
-LASTING_S: Final = 10.0
-"""An error that may pass by itself is logged after this time."""
+LASTING_S: Final = 5.0
+"""An error that may pass by itself is logged after this time. For background work, that is the report of an outage."""
 TOLD_AGAIN_S: Final = 300.0
 """How often it is logged again while it lasts."""
 QUIET_S: Final = 30.0
