@@ -7,7 +7,6 @@ systems of one client and loop share this connection, which closes after the las
 from __future__ import annotations
 
 import asyncio
-import time
 from asyncio import events
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
@@ -34,6 +33,7 @@ class LoopConnection:
         self.is_closing = False
         self._loop = asyncio.get_running_loop()
         self._users = 0
+        self._status = EngineStatus(BoottimeClock())
         self._cluster: asyncio.Future[Cluster] = self._loop.create_future()
         self.task = start_task(self._serve(connect, former), context=background_context())
 
@@ -61,8 +61,8 @@ class LoopConnection:
             self._loop.call_soon_threadsafe(self._begin_closing)
         if events._get_running_loop() is self._loop:  # noqa: SLF001
             return
-        deadline_s = time.monotonic() + within_s
-        while self._loop.is_running() and not self.task.done() and time.monotonic() < deadline_s:
+        deadline_s = self._status.now_s() + within_s
+        while self._loop.is_running() and not self.task.done() and self._status.now_s() < deadline_s:
             native.sleep(CLOSE_POLL_S)
 
     def _begin_closing(self) -> None:
@@ -74,7 +74,8 @@ class LoopConnection:
         if former is not None:
             await asyncio.wait([former.task])
         async with AsyncExitStack() as stack:
-            status = EngineStatus(BoottimeClock())
-            cluster = await until_answered(lambda: stack.enter_async_context(connect()), Random(), status)
+            cluster = await until_answered(
+                lambda: stack.enter_async_context(connect()), Random(), self._status
+            )
             self._cluster.set_result(cluster)
             await asyncio.Event().wait()
