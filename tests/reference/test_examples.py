@@ -12,7 +12,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 import incumbent
-from incumbent.recipes import Lock, held_term, locked
+from incumbent.recipes import held_term, locked
 from tests.examples import blocks, run, sections
 from tests.reference.pages import FOLDER
 
@@ -46,11 +46,10 @@ async def test_the_example_of_an_async_cluster_locks_and_leads(tmp_path):
     assert terms == ["scheduler"]
 
 
-async def test_the_example_of_try_hold_works_under_its_lock(tmp_path):
-    (block,), back_up = API["try_hold and try_campaign"], AsyncMock()
-    with incumbent.blocking.connect(tmp_path) as cluster:
-        names = await run(block, Lock=Lock, cluster=cluster, back_up=back_up)
-    back_up.assert_awaited_once_with(fencing_token=names["term"].token)
+async def test_the_example_of_try_hold_works_under_its_lock(client):
+    (block,), back_up = API["try_hold and try_campaign"], Mock()
+    names = await run(block, client=client, back_up=back_up)
+    back_up.assert_called_once_with(fencing_token=names["term"].token)
 
 
 async def test_a_locked_method_gets_its_cluster_from_a_function(tmp_path):
