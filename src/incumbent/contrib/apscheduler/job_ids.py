@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import inspect
 import pickle
+import re
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cached_property, partial
 from io import BytesIO
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from apscheduler.util import obj_to_ref
 
@@ -28,6 +29,9 @@ from incumbent.leadership.blocking.connection import Connections
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
+
+DIFFERS_BETWEEN_PROCESSES: Final = re.compile(r" at 0x|, candidate '[^']*-\d+-[0-9a-f]{8}'>")
+"""In a `repr`: a memory address, or the default name of an election's candidate."""
 
 
 class NewJob(NamedTuple):
@@ -154,7 +158,7 @@ def has_default_id(job: Any) -> bool:
 
 def describe_arguments(job: Any, *, by_url: bool = False) -> str:
     text = repr(arguments := _arguments(job))
-    if " at 0x" in text:  # an address differs between processes
+    if DIFFERS_BETWEEN_PROCESSES.search(text):
         with suppress(Exception):  # jobs in memory need not be picklable
             (_UrlPickler if by_url else _StablePickler)(file := BytesIO(), protocol=4).dump(arguments)
             return file.getvalue().hex()
