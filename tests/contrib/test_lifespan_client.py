@@ -12,6 +12,8 @@ import incumbent
 from incumbent import Client
 from incumbent.contrib import lifespan_task
 from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
+from incumbent.engines import registry
+from incumbent.leadership.blocking.connection import open_connections
 from incumbent.recipes import Missed
 from tests.contrib.test_shared_client import guardians_of
 from tests.servers.postgres import postgres
@@ -195,6 +197,8 @@ APP = """
 import asyncio, pathlib
 import incumbent
 from fastapi import FastAPI
+from incumbent.engines import registry
+from incumbent.leadership.blocking.connection import open_connections
 from incumbent.contrib.fastapi import schedule_lifespan
 
 async def job(tick, term):
@@ -252,3 +256,13 @@ async def test_a_wrong_password_fails_the_start_up_but_an_outage_does_not(tmp_pa
         async with schedule_lifespan(client, "s", forever, every=1)(None):
             pass
         await client.close_async()
+
+
+async def test_a_lifespan_closes_the_client_for_its_url_if_that_cannot_connect(tmp_path, monkeypatch):
+    async def refuse(*_, **__):
+        raise incumbent.EngineUnavailable("refused")
+
+    monkeypatch.setattr(registry, "connect", refuse)
+    before = set(open_connections())
+    async with leader_lifespan(tmp_path, "web", lambda _: asyncio.Future())(None):
+        assert set(open_connections()) <= before

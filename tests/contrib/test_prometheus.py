@@ -156,7 +156,7 @@ async def test_a_lifespan_is_exported_even_while_the_engine_is_unreachable(regis
         raise EngineUnavailable("on purpose")
 
     lifespan = fastapi.leader_lifespan(tmp_path, "web", lambda _: asyncio.Future())
-    monkeypatch.setattr(fastapi, "Client", unreachable)
+    monkeypatch.setattr(fastapi, "connect_async", unreachable)
     async with lifespan(None):
         assert value(registry, "leads", "web") == 0
 
