@@ -22,6 +22,7 @@ from incumbent.recipes import (
     StandbyClient,
 )
 from incumbent.recipes.blocking import LeaderValue
+from incumbent.recipes.cache_ring.slots import SLOTS
 from incumbent.recipes.partition_logs import PartitionClient
 from tests.releases.processes import WAIT_S, background, free_address, until
 from tests.releases.systems import Text
@@ -169,7 +170,9 @@ async def run_until_it_works(serve, works):
 
 
 @every_system
-def test_a_node_is_created_without_connecting_and_serves_again(system, client, engines, tmp_path):
+def test_a_node_is_created_without_connecting_and_serves_again_on_any_loop(
+    system, client, engines, tmp_path, caplog
+):
     serve, works = system(client, tmp_path / "data")
     assert engines.open == 0
 
@@ -179,6 +182,51 @@ def test_a_node_is_created_without_connecting_and_serves_again(system, client, e
             assert engines.open == 1, "only the client's own"
 
     asyncio.run(main())
+    asyncio.run(main())
+    assert [record.message for record in caplog.records if record.levelname == "ERROR"] == []
+
+
+def test_the_end_of_the_event_loop_gives_up_the_term(client):
+    async def main(name):
+        leads = asyncio.Event()
+
+        async def work(term):
+            leads.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.sleep(0.05)
+
+        tasks.append(asyncio.create_task(Ring(client, name, node="a").serve(work)))
+        await leads.wait()
+
+    tasks = []
+    for name in map(str, range(20)):  # the loop cancels its tasks in any order
+        asyncio.run(main(name))
+        assert client.election(name).leader() is None
+
+
+def test_views_that_are_still_open_end_quietly_with_the_event_loop(client, caplog):
+    node = Ring(client, "a", node="a")
+    views = node.views()
+
+    async def main():
+        async with background(node.serve()):
+            await anext(views)
+
+    asyncio.run(main())
+    assert [record.message for record in caplog.records if record.name == "asyncio"] == []
+
+
+async def test_a_reader_on_another_event_loop_does_not_disturb_the_node(client, tmp_path):
+    node = CacheRing(client, "a", node="a")
+    async with AsyncExitStack() as other:
+        other_client = await other.enter_async_context(incumbent.Client(tmp_path / "engine"))
+        await other.enter_async_context(CacheRing(other_client, "a", node="b").join())
+        async with node.join():
+            assert (await asyncio.to_thread(asyncio.run, first(node.views()))).version
+            await other.aclose()
+            await until(lambda: all(node.epoch_of(slot) is not None for slot in range(SLOTS)))
 
 
 async def test_all_nodes_of_an_event_loop_share_one_connection(client, engines):

@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Generic, Protocol, TypeIs, TypeVar, cast
 
 from incumbent.leadership.blocking import blocking
+from incumbent.leadership.blocking.connection import OnRunningLoop
 from incumbent.leadership.blocking.remote import BeforeBlock, Remote, TimedBlock
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.timed_wait import TimedWait
@@ -42,7 +43,7 @@ def is_blocking(cluster: Cluster | blocking.Cluster) -> TypeIs[blocking.Cluster]
 def on_running_loop(cluster: Cluster | blocking.Cluster) -> AbstractAsyncContextManager[Cluster]:
     """Provide the cluster itself, or for a client, one with its settings that lives on the running event loop."""
     if is_blocking(cluster):
-        return blocking.connection_of(cluster)().on_running_loop()
+        return OnRunningLoop(blocking.connection_of(cluster)())
     return nullcontext(cluster)
 
 

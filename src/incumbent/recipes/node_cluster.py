@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 from incumbent.leadership.blocking import blocking
 from incumbent.leadership.connect import Cluster, context_of
@@ -28,6 +28,10 @@ class NodeCluster:
         async with on_running_loop(self._given) as cluster:
             self.use(cluster)
             yield cluster
+
+    def for_reading(self) -> AbstractAsyncContextManager[Cluster]:
+        """Like `connected`, but the node stays where it is, because a reader may be on another event loop."""
+        return on_running_loop(self._given)
 
     def use(self, cluster: Cluster) -> None:
         if cluster is not self._attached:

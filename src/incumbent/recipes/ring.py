@@ -46,9 +46,11 @@ class Ring:
         cluster.election(name, candidate=node)  # checks the names
 
     def _attach(self, cluster: Cluster) -> None:
-        name = self._name
-        self._election = cluster.election(name, candidate=self._node, fenced=True)
-        self._cell = PlannedCell(context_of(cluster), name, name, CELL, partial(decode, epoch=0))
+        self._election = cluster.election(self._name, candidate=self._node, fenced=True)
+        self._cell = self._cell_on(cluster)
+
+    def _cell_on(self, cluster: Cluster) -> PlannedCell[View]:
+        return PlannedCell(context_of(cluster), self._name, self._name, CELL, partial(decode, epoch=0))
 
     async def serve(self, work: Callable[[Term], Awaitable[object]] | None = None) -> None:
         """Take part as a node until cancelled, and act as the coordinator when elected.
@@ -79,7 +81,7 @@ class Ring:
             EngineUnavailable: The cluster object was closed.
         """
         seen = 0
-        async with self._cluster.connected(), aclosing(self._cell.cells()) as cells:
+        async with self._cluster.for_reading() as cluster, aclosing(self._cell_on(cluster).cells()) as cells:
             async for cell in cells:
                 if cell.value is not None and cell.version > seen:
                     seen = cell.version

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from asyncio import events
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from random import Random
 from typing import Any, Final
 
@@ -30,30 +30,29 @@ class LoopConnection:
     """It connects once `former` has closed, because both would use one resume file. Only `close` is thread-safe."""
 
     def __init__(self, connect: Connect, former: LoopConnection | None) -> None:
-        self.is_closing = False
+        self.closing = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         self._users = 0
         self._status = EngineStatus(BoottimeClock())
         self._cluster: asyncio.Future[Cluster] = self._loop.create_future()
         self.task = start_task(self._serve(connect, former), context=background_context())
 
-    @asynccontextmanager
-    async def used(self) -> AsyncIterator[Cluster]:
-        """Wait however long an outage lasts. Raises the errors that are permanent."""
+    async def acquire(self) -> Cluster:
+        """Wait however long an outage lasts, and raise the errors that are permanent. Call `release` in either case."""
         self._users += 1
-        try:
-            ends: list[asyncio.Future[Any]] = [self._cluster, self.task]
-            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-            if not self._cluster.done():
-                if self.task.cancelled():
-                    raise EngineUnavailable("this cluster object is closed")
-                self.task.result()
-            yield self._cluster.result()
-        finally:
-            self._users -= 1
-            if not self._users:
-                self._begin_closing()
-                await asyncio.wait([self.task])
+        ends: list[asyncio.Future[Any]] = [self._cluster, self.task]
+        await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        if not self._cluster.done():
+            if self.task.cancelled():
+                raise EngineUnavailable("this cluster object is closed")
+            self.task.result()
+        return self._cluster.result()
+
+    async def release(self) -> None:
+        self._users -= 1
+        if not self._users:
+            self._begin_closing()
+            await asyncio.wait([self.task])
 
     def close(self, within_s: float) -> None:
         """End the terms and disconnect. This only waits if the event loop can run meanwhile."""
@@ -66,9 +65,10 @@ class LoopConnection:
             native.sleep(CLOSE_POLL_S)
 
     def _begin_closing(self) -> None:
-        if not self.is_closing:  # a second cancellation would interrupt the closing
-            self.is_closing = True
+        # Once it is connected, a cancellation could interrupt the closing that the end of `asyncio.run` has begun.
+        if not self._cluster.done() and not self.closing.is_set():
             self.task.cancel()
+        self.closing.set()
 
     async def _serve(self, connect: Connect, former: LoopConnection | None) -> None:
         if former is not None:
@@ -78,4 +78,4 @@ class LoopConnection:
                 lambda: stack.enter_async_context(connect()), Random(), self._status
             )
             self._cluster.set_result(cluster)
-            await asyncio.Event().wait()
+            await self.closing.wait()

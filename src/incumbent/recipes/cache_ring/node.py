@@ -127,7 +127,15 @@ class CacheRing:
         check_cell("address", needed, cluster.guarantees, "use a shorter address and node name")
         self._context = context_of(cluster)
         self._election = cluster.election(name, candidate=self._node, fenced=True)
-        self._cell = PlannedCell(self._context, name, self._group, SLOTS_CELL, decode_slots)
+        self._cell = self._cell_on(cluster)
+        self._wake()  # an event belongs to one loop
+
+    def _cell_on(self, cluster: Cluster) -> PlannedCell[SlotView]:
+        return PlannedCell(context_of(cluster), self._name, self._group, SLOTS_CELL, decode_slots)
+
+    def _wake(self) -> None:
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
 
     @asynccontextmanager
     async def join(self) -> AsyncGenerator[None, None]:
@@ -216,7 +224,7 @@ class CacheRing:
 
     async def views(self) -> AsyncGenerator[SlotView, None]:
         """Yield the current view, if there is one, and then each newer one. Clients can use this too."""
-        async with self._cluster.connected(), aclosing(self._cell.values()) as views:
+        async with self._cluster.for_reading() as cluster, aclosing(self._cell_on(cluster).values()) as views:
             async for view in views:
                 yield view
 
@@ -237,8 +245,7 @@ class CacheRing:
         async with aclosing(self._cell.values()) as views:
             async for view in views:
                 self.view = view
-                changed, self._changed = self._changed, asyncio.Event()
-                changed.set()
+                self._wake()
                 member = self._member
                 # By the name: this member's id is not known while its lease has lapsed, and the view does not come again.
                 asked = {view.nodes[one.node].name for one in view.owners if one.next}
