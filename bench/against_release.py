@@ -1,6 +1,6 @@
 """Runs another benchmark with this tree and with a release in turns, and compares the times of its cases.
 
-    python -m bench.against_release --rounds 3 0.6.0 bench.elections.handover --trials 20
+    python -m bench.against_release --rounds 3 0.8.0 bench.elections.handover --trials 20
 
 It suits the benchmarks that print a time for each case, such as `handover`, `failover_holder` and `engines` in
 `bench.elections`. The release also runs in the processes that they start. A sample is the median of one run, and a ratio

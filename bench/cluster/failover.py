@@ -6,7 +6,7 @@ so. ``--rival`` measures three members of another system in the same minute, thr
 comes, and at its most aggressive beside ours with the same (heartbeat 10 ms, election 50 ms). A killed process, which a closed
 connection tells, and a silent one, which only a timeout tells, always stand side by side.
 
-``--against`` compares the kills and pauses with the voters of an earlier release, in turns. ``--lasting`` measures the faults of
+``--against`` compares the kills and pauses with the voters of the previous release, in turns. ``--lasting`` measures the faults of
 `bench.cluster.support.lasting_faults` instead: slow disks, and a client that can't reach the leader. ``--after-restart`` only pauses
 leaders, each just after the former one has restarted, because a client's memory of that restart can delay a few failovers.
 """
@@ -25,7 +25,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 from tests.servers.spaces import Spaces, can_make
 
 from bench.cluster.support import lasting_faults
@@ -202,7 +202,7 @@ def main() -> None:
     arguments = parser(__doc__)
     arguments.add_argument("--trials", type=int, default=10, help="samples of each fault (10)")
     arguments.add_argument("--rival", choices=["etcd", "zookeeper"], help="measure it too")
-    arguments.add_argument("--against", choices=releases("0.6.0"), help="compare with this release's voters")
+    arguments.add_argument("--against", choices=[PREVIOUS], help="compare with this release's voters")
     arguments.add_argument("--lasting", action="store_true", help="measure slow disks and a failed link")
     arguments.add_argument(
         "--after-restart", action="store_true", help="pause leaders after a voter's restart"

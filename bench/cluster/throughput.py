@@ -5,7 +5,7 @@ empty election, finds itself first and leaves. `contended` has 16 candidates for
 leads. The `canned` workloads send pre-encoded requests, as h2load does for etcd.
 
 ``--rival`` also measures three members of another system through its fastest client (`bench.support.rivals`), and ``--against`` the
-writes of an earlier release. The systems take turns in short trials, so that other load slows them alike. A rate is the median
+writes of the previous release. The systems take turns in short trials, so that other load slows them alike. A rate is the median
 of the trials, and a ratio is the median of the ratios within each round of trials.
 """
 
@@ -24,7 +24,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any, Final
 
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 from tests.servers.etcd import VERSION as ETCD_VERSION
 
 from bench.cluster.support import canned
@@ -52,10 +52,7 @@ RELEASED_WRITER: Final = """
 import asyncio, json, sys, time
 from bench.support.workloads import run, timed
 from incumbent.kv.api import PutKey
-try:
-    from incumbent.voter.client.client import ClusterClient
-except ImportError:  # before 0.3.0
-    from incumbent.runtime.client import ClusterClient
+from incumbent.voter.client.client import ClusterClient
 
 async def main(addresses, cluster, value, in_flight, seconds):
     client = ClusterClient({name: tuple(address) for name, address in addresses.items()}, cluster)
@@ -250,7 +247,7 @@ def main() -> None:
     arguments = parser(__doc__)
     names = {str(workload): workload for workload in WORKLOADS}
     arguments.add_argument("--rival", choices=RIVALS, help="also measure this system")
-    arguments.add_argument("--against", choices=releases("0.2.0"), help="also measure this release's writes")
+    arguments.add_argument("--against", choices=[PREVIOUS], help="also measure this release's writes")
     arguments.add_argument(
         "--only",
         action="append",

@@ -1,10 +1,10 @@
-"""The memory of sixteen workers' guardians, and the failover after a kill, compared with an earlier release.
+"""The memory of sixteen workers' guardians, and the failover after a kill, compared with the previous release.
 
 Both versions use the same server, and take turns in each round. The earlier one comes from the git history.
 Memory is the proportional set size. The failover lasts from right before SIGKILL until the next worker leads.
 The last line for each engine has this version's figures divided by the earlier one's.
 
-    python -m bench.costs.guardians [--engine etcd] [--workers 16] [--kills 12] [--rounds 2] [--release 0.2.0]
+    python -m bench.costs.guardians [--engine etcd] [--workers 16] [--kills 12] [--rounds 2] [--release VERSION]
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.releases.trees import RECORDED, ROOT, env_of, extract, releases
+from tests.releases.trees import PREVIOUS, RECORDED, ROOT, env_of, extract
 from tests.servers.every import EVERY
 
 WORKER = """
@@ -99,7 +99,7 @@ def main() -> None:
     parser.add_argument("--workers", type=int, default=16)
     parser.add_argument("--kills", type=int, default=12, help="in each round")
     parser.add_argument("--rounds", type=int, default=2)
-    parser.add_argument("--release", choices=releases(), default="0.2.0")
+    parser.add_argument("--release", choices=[PREVIOUS], default=PREVIOUS)
     options = parser.parse_args()
     kills = min(options.kills, options.workers - 1)
     earlier = extract((RECORDED / options.release / "commit").read_text().strip())

@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
-from tests.releases.trees import ROOT, released_env, releases
+from tests.releases.trees import PREVIOUS, ROOT, released_env
 from tests.servers.every import EVERY, on_each
 
 from bench.support.report import case, parser, show
@@ -96,13 +96,10 @@ def measure(engine: str, url: str, *, release: str, trials: int) -> list[dict[st
 def main() -> None:
     arguments = parser(__doc__)
     arguments.add_argument("--engine", action="append", choices=EVERY, help="repeatable; the default is all")
-    arguments.add_argument(
-        "--release", default=releases()[-1], help="the baseline; the default is the latest"
-    )
+    arguments.add_argument("--release", choices=[PREVIOUS], default=PREVIOUS, help="the baseline")
     arguments.add_argument("--trials", type=int, default=10, help="pairs of processes (default 10)")
     options = arguments.parse_args()
-    has_mysql = options.release in releases(since="0.4.0")
-    engines = options.engine or [name for name in EVERY if has_mysql or name != "mysql"]
+    engines = options.engine or list(EVERY)
     rows = on_each(engines, partial(measure, release=options.release, trials=options.trials))
     show("lock_cycle", rows, as_json=options.json)
 

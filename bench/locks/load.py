@@ -8,8 +8,8 @@ session is still open. `groups` is what `list_groups` sees, and `records` is the
 measures the storage of semaphores with one slot instead of locks.
 
 `--delay-ms` puts a relay before the servers for the last two. It has no effect on `local`. On the other
-engines, the benchmark fails if a cycle is too fast to have gone through the relay. `--release 0.3.0` repeats them
-with that release on the same servers, and reports each rate as a multiple of the release's.
+engines, the benchmark fails if a cycle is too fast to have gone through the relay. `--release` repeats them
+with the previous release on the same servers, and reports each rate as a multiple of the release's.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 from urllib.request import ProxyHandler, build_opener
 
-from tests.releases.trees import ROOT, env_of, released_tree, releases
+from tests.releases.trees import PREVIOUS, ROOT, env_of, released_tree
 from tests.servers.every import EVERY, on_each
 
 import incumbent
@@ -134,7 +134,7 @@ def main() -> None:
         default=0.0,
         help="added to each response in the burst and its comparison (0)",
     )
-    add("--release", choices=releases(), help="also measure the rates of this release, and show the ratios")
+    add("--release", choices=[PREVIOUS], help="also measure the rates of this release, and show the ratios")
     options = arguments.parse_args()
     if 0 < options.names < 10 or not (options.names or options.burst):
         arguments.error("give at least 10 names, or a burst")

@@ -23,7 +23,7 @@ from itertools import chain, pairwise
 from statistics import mean, median
 from typing import Final, NamedTuple, TypeVar
 
-from tests.releases.trees import ROOT, released_tree, releases
+from tests.releases.trees import PREVIOUS, ROOT, released_tree, releases
 from tests.servers import family
 from tests.servers.packages import FetchFailed, NotAvailable
 from tests.servers.postgres import postgres
@@ -302,7 +302,7 @@ def bystanders(engine: str, url: str, sizes: Sizes) -> Iterator[Row]:
 
 def busy(engine: str, sizes: Sizes) -> Iterator[Row]:
     """Each version has its own server, because it may install functions or scripts there."""
-    tree = released_tree(sizes.release or releases()[-1])
+    tree = released_tree(sizes.release or PREVIOUS)
     with default_server(engine) as present, default_server(engine, tree=tree) as former:
         for count in sizes.crowds:
             with (

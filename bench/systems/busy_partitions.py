@@ -16,7 +16,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any, Final
 
-from tests.releases.trees import ROOT, env_of, released_tree, releases
+from tests.releases.trees import PREVIOUS, ROOT, env_of, released_tree
 
 from bench.support.nodes import cpu_s, running
 from bench.support.report import case, parser, show
@@ -46,10 +46,9 @@ class BusyBrokers(ExampleProcesses):
         self._ttl_s = ttl_s
 
     async def begin(self, name: str) -> None:
-        demos = "incumbent.demo" if (self._tree / "src/incumbent/demo").is_dir() else "incumbent.examples"
         command = (
-            sys.executable, "-m", f"{demos}.processes", os.getpid(), self._module,
-            demos, self._url, name, self.addresses[name], self._directory / name, self._partitions, self._ttl_s,
+            sys.executable, "-m", "incumbent.demo.processes", os.getpid(), self._module,
+            self._url, name, self.addresses[name], self._directory / name, self._partitions, self._ttl_s,
         )  # fmt: skip
         self._running[name] = await asyncio.create_subprocess_exec(*map(str, command), env=env_of(self._tree))
 
@@ -164,7 +163,7 @@ def main() -> None:
     arguments.add_argument(
         "--kafka", action="store_true", help="measure a real Kafka too; needs Java and Maven"
     )
-    arguments.add_argument("--against", choices=releases("0.2.0"), help="measure this release's brokers too")
+    arguments.add_argument("--against", choices=[PREVIOUS], help="measure this release's brokers too")
     arguments.add_argument("--rounds", type=int, default=3, help="of each, with --against")
     options = arguments.parse_args()
     if options.against:

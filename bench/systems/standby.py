@@ -18,7 +18,7 @@ from statistics import median
 from typing import Any, Final
 
 from tests.recipes.standby.one_book import Replicas, run
-from tests.releases.trees import ROOT, env_of, released_tree, releases
+from tests.releases.trees import PREVIOUS, ROOT, env_of, released_tree
 
 import incumbent
 from bench.support.nodes import running
@@ -43,10 +43,8 @@ class ReplicasOfTree(Replicas):
     program = ""  # a module to run instead of the matching engine
 
     async def start(self, name: str, *arguments: object) -> None:
-        demos = "incumbent.demo" if (self.tree / "src/incumbent/demo").is_dir() else "incumbent.examples"
-        is_sharded = (self.tree / "src/incumbent/recipes/standby/sharded.py").exists()  # and so is its demo
-        program = self.program or (self._module if is_sharded else f"{demos}.matching_engine.replica")
-        command = sys.executable, "-m", f"{demos}.processes", os.getpid(), program
+        program = self.program or self._module
+        command = sys.executable, "-m", "incumbent.demo.processes", os.getpid(), program
         self._running[name] = await asyncio.create_subprocess_exec(
             *map(str, (*command, *arguments)), env=env_of(self.tree)
         )
@@ -204,16 +202,14 @@ def main() -> None:
     arguments = parser(__doc__)
     arguments.add_argument("--kills", type=int, default=20)
     arguments.add_argument("--resting", type=int, help="measure snapshots of a book this large instead")
-    arguments.add_argument(
-        "--against", choices=releases("0.2.0"), help="compare throughput with this release"
-    )
+    arguments.add_argument("--against", choices=[PREVIOUS], help="compare throughput with this release")
     arguments.add_argument("--rounds", type=int, default=3, help="of each, with --against")
     arguments.add_argument(
         "--slow-dump", action="store_true", help="compare the longest pause during slow snapshots instead"
     )
     options = arguments.parse_args()
     if options.slow_dump:
-        cases = slow_dump(options.against or "0.3.0")
+        cases = slow_dump(PREVIOUS)
     elif options.against:
         cases = compare(options.against, options.rounds)
     else:

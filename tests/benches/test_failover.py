@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.benches.scripts import printed
+from tests.releases.trees import PREVIOUS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -49,7 +50,7 @@ def test_a_write_is_acknowledged_during_every_lasting_fault() -> None:
 
 
 @pytest.mark.long
-def test_the_failover_is_compared_with_an_earlier_release() -> None:
-    ours, theirs, *_ = printed("bench.cluster.failover", "--against", "0.6.0", "--trials", "1")["cases"]
-    assert (ours["name"], theirs["name"]) == ("incumbent killed", "0.6.0 killed")
+def test_the_failover_is_compared_with_the_previous_release() -> None:
+    ours, theirs, *_ = printed("bench.cluster.failover", "--against", PREVIOUS, "--trials", "1")["cases"]
+    assert (ours["name"], theirs["name"]) == ("incumbent killed", f"{PREVIOUS} killed")
     assert ours["ratio"] == round(ours["p50_ms"] / theirs["p50_ms"], 2)

@@ -14,7 +14,7 @@ from bench.locks.support.servers import cpu_ms, default_server
 from bench.locks.support.workers import Load
 
 from tests.benches.scripts import printed
-from tests.releases.trees import ROOT, released_tree
+from tests.releases.trees import PREVIOUS, ROOT, released_tree
 
 pytestmark = pytest.mark.linux  # CPU times come from /proc
 
@@ -38,7 +38,7 @@ def test_the_cpu_time_of_a_process_includes_a_child_that_has_ended():
 
 @pytest.mark.slow
 def test_an_interpreter_that_starts_for_a_release_imports_that_release():
-    tree = released_tree("0.6.0")
+    tree = released_tree(PREVIOUS)
     with importing(tree):
         path = subprocess.check_output([sys.executable, "-c", "import incumbent; print(incumbent.__file__)"])
     assert path.decode().startswith(str(tree))
@@ -69,21 +69,21 @@ def test_the_cost_of_an_old_snapshot_is_measured_for_both_kinds_of_names():
 def test_every_optional_part_measures_this_tree_and_a_release():
     parts = [word for part in suite.OPTIONAL_PARTS for word in ("--part", part)]
     report = printed(
-        "bench.locks.suite", "--tiny", "--seconds", "2", "--engine", "redis", "--release", "0.6.0", *parts
+        "bench.locks.suite", "--tiny", "--seconds", "2", "--engine", "redis", "--release", PREVIOUS, *parts
     )
     tables = report["tables"]
     assert tables.keys() == suite.OPTIONAL_TABLES.keys() - snapshot_part.TABLES.keys()
     for table, rows in tables.items():
         assert {len(row) for row in rows} == {len(suite.OPTIONAL_TABLES[table])}
         assert [row for row in rows if "-" in row] == []
-    assert [row[2] for row in tables["fleets"]] == 2 * ["incumbent", "redis-py", "0.6.0"]
+    assert [row[2] for row in tables["fleets"]] == 2 * ["incumbent", "redis-py", PREVIOUS]
 
 
 @pytest.mark.long
 @pytest.mark.timeout(180)
 def test_another_benchmark_is_compared_with_a_release_case_by_case():
     report = printed(
-        "bench.against_release", "--rounds", "1", "0.6.0", "bench.elections.handover", "--trials", "1"
+        "bench.against_release", "--rounds", "1", PREVIOUS, "bench.elections.handover", "--trials", "1"
     )
     cases = {case["name"]: case for case in report["cases"]}
     handover = cases["cluster handover"]

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.benches.scripts import printed
+from tests.releases.trees import PREVIOUS
 
 
 @pytest.mark.slow
@@ -22,7 +23,7 @@ def test_it_reports_storage_and_rates(engine):
         "--delay-ms",
         "20",
         "--release",
-        "0.3.0",
+        PREVIOUS,
     )
     few, many, paced, burst = report["cases"]
     assert [row["n"] for row in report["cases"]] == [5, 45, 10, 20]

@@ -7,6 +7,7 @@ from bench.cluster.throughput import ratios
 from bench.support.workloads import Trial
 
 from tests.benches.scripts import printed
+from tests.releases.trees import PREVIOUS
 
 
 def test_a_ratio_is_the_median_of_the_rounds() -> None:
@@ -19,8 +20,8 @@ def test_a_ratio_is_the_median_of_the_rounds() -> None:
 def test_a_release_is_a_baseline_only_for_writes_from_the_client() -> None:
     workloads = ("write 1", "acquire_release 1", "renew 1 canned")
     only = [f"--only={workload}" for workload in workloads]
-    report = printed("bench.cluster.throughput", "--against", "0.2.0", "--trials", "1", *only)
+    report = printed("bench.cluster.throughput", "--against", PREVIOUS, "--trials", "1", *only)
     cases = {case["name"]: case for case in report["cases"]}
-    assert set(cases) == {"0.2.0 write 1", *(f"incumbent {workload}" for workload in workloads)}
+    assert set(cases) == {f"{PREVIOUS} write 1", *(f"incumbent {workload}" for workload in workloads)}
     assert all(case["per_s"] > 0 for case in cases.values())
-    assert [name for name, case in cases.items() if "by_0.2.0" in case] == ["incumbent write 1"]
+    assert [name for name, case in cases.items() if f"by_{PREVIOUS}" in case] == ["incumbent write 1"]

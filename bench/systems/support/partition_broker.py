@@ -1,25 +1,23 @@
-"""A broker for the partition benchmarks. It also runs on release 0.2.0.
+"""A broker for the partition benchmarks. It also runs on the previous release.
 
-Arguments: the package of the demos, URL, NODE, HOST:PORT, DIRECTORY, PARTITIONS, TTL.
+Arguments: URL, NODE, HOST:PORT, DIRECTORY, PARTITIONS, TTL.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from importlib import import_module
 
 import incumbent
+from incumbent.demo.message_log.broker import TopicPartition
 from incumbent.recipes.partition_logs import PartitionLogs
 
 
-async def main(
-    demos: str, url: str, node: str, listen: str, directory: str, partitions: str, ttl_s: str
-) -> None:
+async def main(url: str, node: str, listen: str, directory: str, partitions: str, ttl_s: str) -> None:
     async with incumbent.connect(url, ttl=float(ttl_s)) as cluster:
         await PartitionLogs(
             cluster, "busy", node=node, listen=listen, directory=directory, partitions=int(partitions)
-        ).serve(import_module(f"{demos}.message_log.broker").TopicPartition)
+        ).serve(TopicPartition)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A replica with a slow dump, for `bench.systems.standby --slow-dump`. It also runs on earlier releases."""
+"""A replica with a slow dump, for `bench.systems.standby --slow-dump`. It also runs on the previous release."""
 
 from __future__ import annotations
 
