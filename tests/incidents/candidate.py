@@ -2,10 +2,9 @@
 
     python -m tests.incidents.candidate PARENT ELECTION PROGRESS_TIMEOUT URL TTL HISTORY NAME GUARDIAN
 
-The file `behaviour` next to HISTORY says what its work does. It also runs on release 0.3.0.
+The file `behaviour` next to HISTORY says what its work does.
 """
 
-import inspect
 import logging
 import os
 import signal
@@ -94,8 +93,6 @@ def main():
         "/collector": lambda _: (HTTPStatus.OK, TEXT, generate_latest(registry).decode()),
     }
     options = {"candidate": name, "listener": candidate, "progress_timeout": float(progress_timeout) or None}
-    if "one_off" in inspect.signature(incumbent.blocking.Cluster.election).parameters:  # 0.3.0 runs this too
-        options["one_off"] = True
     with StatusServer(endpoints, ("127.0.0.1", int(os.environ[PORT_VARIABLE]))):
         while True:
             try:
@@ -103,7 +100,7 @@ def main():
                     url, ttl=float(ttl), guardian=guardian == "guardian"
                 ) as cluster:
                     while True:
-                        candidate.campaign(cluster.election(election, **options))
+                        candidate.campaign(cluster.election(election, one_off=True, **options))
             except incumbent.IncumbentError as error:
                 print(f"{name}: {error!r}", file=sys.stderr, flush=True)
                 time.sleep(STEP_S)

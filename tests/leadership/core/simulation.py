@@ -7,8 +7,6 @@ hang for up to three TTLs. The check records when the work runs, and ignores its
 
 - Two holders never work at once, unless the earlier one's session has expired or it was removed by force.
 - Once a holder's work has ended, its member leaves.
-
-It also runs on the source of 0.4.0, where it fails.
 """
 
 import argparse
@@ -21,12 +19,13 @@ from contextlib import asynccontextmanager, contextmanager, nullcontext, suppres
 from functools import partial
 from unittest.mock import patch
 
-import incumbent
 from incumbent import recipes
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown, Overloaded
+from incumbent.leadership.core.idle_work import IdleWork
 from incumbent.recipes import Lock
 from incumbent.sim.loop import SimDeadlines, simulate
 from tests.leadership.lab import TTL_S, Lab, PromotableEngine
+from tests.leadership.simulated_client import client_of, watching_hosts
 
 GROUP = "lock/e"
 NAMES = "abcc"  # two hosts share a name
@@ -34,11 +33,6 @@ COMMANDS = {
     "evict": 12, "pause": 1, "resume": 6, "drain": 3, "undrain": 8, "resign": 1, "anoint": 1, "handover": 1,
 }  # fmt: skip
 """How often operators use each command."""
-HAS_ALL_FORMS = hasattr(Lock, "acquire")  # not in 0.4.0
-HAS_CLIENTS = hasattr(incumbent, "stop_on_sigterm")  # in 0.6.0, a hung loop keeps its terms
-if HAS_CLIENTS:
-    from incumbent.leadership.core.idle_work import IdleWork
-    from tests.leadership.simulated_client import client_of, watching_hosts
 MAX_HOLD_S = 0.5
 FREE_WITHIN_S = 10 * TTL_S
 
@@ -175,8 +169,7 @@ class Run:
         lock = Lock(cluster, "e", holder=name, max_hold=max_hold, reentrant=True, history=rng.random() < 0.5)
         timeout = rng.choice([0, 1])
         forms = [lock.hold, lock.hold, partial(lock.try_hold, timeout)]
-        if HAS_ALL_FORMS:
-            forms += [lambda: lock, partial(acquired, lock), partial(lock.hold, timeout)]
+        forms += [lambda: lock, partial(acquired, lock), partial(lock.hold, timeout)]
         async with rng.choice(forms)() as term:
             if term is None:
                 return
@@ -210,7 +203,7 @@ class Run:
         while not self.is_over:
             try:
                 async with asyncio.timeout(self.rng.choice([0.5, 5, 30])):  # the client disconnects
-                    if HAS_ALL_FORMS and not client and self.rng.random() < 0.1:
+                    if not client and self.rng.random() < 0.1:
                         await self._check_flag(cluster, name)
                     else:
                         await self._block(client or cluster, name)
@@ -311,8 +304,8 @@ class Run:
 def run_seed(seed):
     """Even seeds keep unused sessions, whose end would also remove a member that was left behind."""
     kept = patch("incumbent.leadership.core.pool.UNUSED_S_MAX", 100 * FREE_WITHIN_S)
-    with kept if HAS_ALL_FORMS and seed % 2 == 0 else nullcontext():
-        has_clients = HAS_CLIENTS and seed > 10 and seed % 5 == 4
+    with kept if seed % 2 == 0 else nullcontext():
+        has_clients = seed > 10 and seed % 5 == 4
         new_run = partial(Run, has_promotions=seed % 3 == 2, has_clients=has_clients)
         return simulate(lambda sim: new_run(sim).play(), seed=seed)
 

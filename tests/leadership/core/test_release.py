@@ -1,8 +1,6 @@
 """A member is removed only after its work has stopped, in simulated time."""
 
 import asyncio
-import subprocess
-import sys
 from collections import Counter
 from contextlib import asynccontextmanager
 from unittest.mock import Mock
@@ -20,7 +18,6 @@ from incumbent.run.supervisor import Supervisor
 from incumbent.sim.loop import simulate
 from tests.leadership.core import simulation
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
-from tests.releases.trees import released_env
 
 SAMPLE = range(6, 16)
 
@@ -72,13 +69,6 @@ def test_holders_never_work_at_once_while_the_callers_of_clients_hang():
         assert run.violations == [], f"seed {seed}"
         seen += run.seen
     assert {"dismissed", "kept by its work"} <= set(seen)
-
-
-@pytest.mark.slow
-def test_the_simulation_finds_overlaps_in_an_earlier_release():
-    command = [sys.executable, "-m", simulation.__name__, "--seeds", str(len(SAMPLE))]
-    ended = subprocess.run(command, env=released_env("0.4.0"), capture_output=True, text=True, check=False)
-    assert "work at once" in ended.stdout, ended.stderr
 
 
 @pytest.mark.parametrize("shares_marker", [False, True])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tests.mutants.mutant import Mutant, suite
+from tests.mutants.mutant import Mutant, Suite, suite
 
 TENURE: Final = "leadership/core/lease.py"
 TERM: Final = "leadership/term.py"
@@ -30,6 +30,13 @@ OF_CAMPAIGN: Final = "tests/leadership/campaign/test_campaign.py"
 OF_MANY: Final = "tests/leadership/campaign/test_many.py"
 OF_REAL_TIME: Final = "tests/leadership/hosts/test_real_time.py"
 OF_OBSERVE: Final = "tests/leadership/test_observe.py"
+
+
+def incident(name: str) -> Suite:
+    return suite(
+        f"tests/incidents/test_incidents.py::test_an_incident_is_reported_as_it_happened[cluster-{name}]"
+    )
+
 
 LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -521,5 +528,40 @@ LEADERS: Final[tuple[Mutant, ...]] = (
         "",
         (suite("tests/leadership/hosts/test_real_time.py"),),
         promises=("P75",),
+    ),
+    Mutant(
+        "incidents: a paused leader's term ends when it resumes",
+        ACTIVE_TERM,
+        "min(self.ended_ns, self.state.deadline_ns)) // NS_PER_MS",
+        "self.ended_ns) // NS_PER_MS",
+        (incident("pauses"),),
+    ),
+    Mutant(
+        "incidents: a term that ended during an outage ends when that is recorded",
+        "leadership/reports/history_writer.py",
+        "self._note(election, end, LAST_WORDS_S)",
+        "self._note(election, lambda records: end(records, ended_ms=self._wall_ms()), LAST_WORDS_S)",
+        (incident("outage"),),
+    ),
+    Mutant(
+        "incidents: the gap after a killed leader has no bounds",
+        "leadership/reports/predecessors.py",
+        "        if token is not None:\n",
+        "        if False:\n",
+        (incident("kills"),),
+    ),
+    Mutant(
+        "incidents: hung work is reported as about to stop",
+        "leadership/reports/explanation.py",
+        "if first.ended != Reason.STUCK and ago_ms < STUCK_AFTER_MS:",
+        "if True:",
+        (incident("hang"),),
+    ),
+    Mutant(
+        "incidents: the history omits the error of failed work",
+        ACTIVE_TERM,
+        "                error=self.body.error,\n                finished=",
+        "                finished=",
+        (incident("crash_loop"),),
     ),
 )
