@@ -4,10 +4,13 @@ import tarfile
 
 import pytest
 
+import incumbent
+from incumbent.recipes.log.releases import PREVIOUS_RELEASE
 from incumbent.system.clock import boot_id
 from tests.releases import systems, workloads
 from tests.releases.archives import write_archive
 from tests.releases.record import version_problem
+from tests.releases.trees import releases
 
 
 @pytest.mark.parametrize(
@@ -37,3 +40,9 @@ async def test_archive_of_a_local_directory_has_no_boot_id_or_owner(tmp_path):
     with tarfile.open(tmp_path / "engine.tar.xz") as archive:
         assert boot_id().encode() not in archive.extractfile("engine/incumbent.db").read()
         assert {(member.uid, member.uname) for member in archive} == {(0, "")}
+
+
+def test_rejected_peers_are_told_the_release_before_this_one():
+    """A release's own fixtures are recorded before its version is raised."""
+    *_, before = (version for version in releases() if version != incumbent.__version__)
+    assert before == PREVIOUS_RELEASE

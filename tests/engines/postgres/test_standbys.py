@@ -7,6 +7,7 @@ import asyncio
 import secrets
 from contextlib import nullcontext
 from dataclasses import replace
+from types import SimpleNamespace
 
 import psycopg
 import pytest
@@ -17,6 +18,8 @@ from incumbent.engines.postgres import standbys
 from incumbent.engines.postgres.doctor import examine
 from incumbent.engines.postgres.history import PostgresHistory
 from incumbent.engines.postgres.pool import PostgresHeader
+from incumbent.engines.postgres.queries import Replication
+from incumbent.engines.postgres.settings import PostgresSettings
 from incumbent.errors import EngineUnavailable, IncarnationChanged, Unsupported
 from tests.engines.leading import lead, opened, until_reached
 from tests.engines.topologies.balancer import balancer
@@ -137,6 +140,21 @@ async def test_standby_synchronous_waits_after_a_promotion_unless_a_synchronous_
             waits = pytest.raises(IncarnationChanged, match="No term starts")
             with waits if was == "asynchronous" else nullcontext():
                 await until_reached(lambda: running.renew(session))
+
+
+async def test_a_running_client_waits_after_a_promotion_that_nobody_recorded():
+    """A process of release 0.3.0 leaves no record if it is the first to use the promoted server."""
+
+    async def ask(_):
+        return Replication(incarnation=0, timeline=2, setting="", promoted_ns_ago=None, longest_ns=0)
+
+    settings = PostgresSettings.parse("postgresql://app@db.example/app?standby=asynchronous")
+    known = standbys.Standbys(settings, SimpleNamespace(now_ns=lambda: 0))
+    known.saw_session(30 * 10**9)
+    assert not known.is_outdated((0, 1), renewing=False)
+    await known.read(ask)
+    with pytest.raises(IncarnationChanged, match="No term starts for 30 s"):
+        known.check()
 
 
 @pytest.mark.slow

@@ -302,4 +302,11 @@ POSTGRES: Final[tuple[Mutant, ...]] = (
         'if last == b"COMMIT" and result.status in _SUCCEEDED:',
         (on_postgres("busy_locks.py::test_a_write_succeeds_although_its_notification_fails"),),
     ),
+    Mutant(
+        "old peers: a promotion without a record causes no wait",
+        "engines/postgres/standbys.py",
+        "age_ns = 0  #",
+        "pass  #",
+        (on_postgres("standbys.py::test_a_running_client_waits_after_a_promotion_that_nobody_recorded"),),
+    ),
 )

@@ -322,4 +322,11 @@ REDIS: Final[tuple[Mutant, ...]] = (
         (on_redis("nodes.py::test_a_holder_leaves_a_node_that_alone_reports_the_cluster_as_down"),),
         promises=("P46",),
     ),
+    Mutant(
+        "old peers: a token that is ahead of the clock is deleted with its group",
+        f"{SCRIPTS}/prelude.py",
+        "if pad(last) >= pad(now()) then",
+        "if false then",
+        (on_redis("storage.py::test_tokens_of_a_deleted_group_rise_after_the_clock_went_back"),),
+    ),
 )

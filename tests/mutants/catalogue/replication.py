@@ -590,4 +590,22 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
         (suite("tests/recipes/partition_logs/test_faults.py"),),
         promises=("P63",),
     ),
+    Mutant(
+        "old peers: a standby accepts a follower that would give up its journal",
+        "recipes/standby/server.py",
+        "if not joins.address:",
+        "if False:",
+        (suite("tests/recipes/standby/test_releases.py::test_an_old_follower_only_receives_its_rejection"),),
+    ),
+    Mutant(
+        "old peers: a standby follows a leader that is too old",
+        "recipes/standby/passive.py",
+        "is_first = True",
+        "is_first = False",
+        (
+            suite(
+                "tests/recipes/standby/test_releases.py::test_an_old_leader_is_rejected_before_it_changes_the_log"
+            ),
+        ),
+    ),
 )
