@@ -16,7 +16,7 @@ from incumbent.contrib.tick_record import TickCell
 from incumbent.errors import InvalidInput
 from tests.contrib.differential import until
 from tests.contrib.schedulers import leading, new, note, ran
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 
 __all__ = ["election_engine", "new"]
 pytestmark = pytest.mark.slow
@@ -295,12 +295,12 @@ print(*years)
 
 @pytest.mark.timeout(120)
 def test_upgrade_and_rollback_neither_lose_nor_duplicate_jobs(tmp_path):
-    old = released_env("0.2.0")
+    envs = [released_env("0.2.0"), None, released_env(PREVIOUS)]
     outputs = [
         subprocess.check_output(
             [sys.executable, "-c", PROGRAM, tmp_path, str(year)], env=env, text=True
         ).split()
-        for year, env in enumerate([old, None, old], 2021)
+        for year, env in enumerate(envs, 2021)
     ]
     assert outputs == [["once", "2101"], ["2101", "2102"], ["2101", "2102"]]
 

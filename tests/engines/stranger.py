@@ -239,10 +239,8 @@ class StrangerStore:
     def roster(self, name: str) -> Roster:
         group = self._group(name)
         self.expire()
-        mark = {"is_skippable": True} if "is_skippable" in Entry.__slots__ else {}  # not in earlier releases
         entries = tuple(
-            Entry(m.id, m.revision, m.value, ours=True, **(mark if m.is_skippable else {}))
-            for m in group.members
+            Entry(m.id, m.revision, m.value, ours=True, is_skippable=m.is_skippable) for m in group.members
         )
         return Roster(self.revision, entries, entries[0].order if entries else None)
 

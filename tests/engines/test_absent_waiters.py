@@ -9,7 +9,6 @@ import pytest
 import incumbent
 from incumbent.recipes import Lock
 from tests.engines.fleet import roomy_server
-from tests.releases.trees import released_env
 from tests.servers.every import EVERY
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
@@ -49,12 +48,10 @@ async def freeze_waiter(url):
     """Leaves a free lock whose only member is a frozen process."""
     processes = []
 
-    async def freeze(cluster, name, env=None):
+    async def freeze(cluster, name):
         async with Lock(cluster, name):
             command = (sys.executable, "-c", WAITER, url, name)
-            processes.append(
-                await asyncio.create_subprocess_exec(*command, env=env, stdout=asyncio.subprocess.PIPE)
-            )
+            processes.append(await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE))
             assert await processes[-1].stdout.readline() == b"joined\n"
             processes[-1].send_signal(signal.SIGSTOP)
         return processes[-1]
@@ -74,14 +71,3 @@ async def test_a_frozen_waiter_is_skipped_and_gets_the_lock_afterwards(url, free
         again, token = (await waiter.communicate())[0].split()
         assert (again, int(token) > term.token) == (b"joined", True)
         assert (await cluster.engine.roster("lock/frozen")).members == ()
-
-
-@pytest.mark.long
-async def test_a_waiter_of_the_previous_release_is_not_skipped(url, freeze_waiter):
-    async with incumbent.connect(url, ttl=TTL_S, guardian=False) as cluster:
-        waiter = await freeze_waiter(cluster, "old", released_env("0.5.0"))
-        async with Lock(cluster, "old").try_hold(4) as term:
-            assert term is None
-        waiter.send_signal(signal.SIGCONT)
-        async with Lock(cluster, "old").hold(60) as term:
-            assert int((await waiter.communicate())[0]) < term.token

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import re
 import sys
 import time
 from asyncio.subprocess import PIPE
@@ -17,7 +16,7 @@ from incumbent.leadership.campaign import election_wait, leader_policy
 from incumbent.recipes import Lock, Semaphore
 from incumbent.system.clock import wall_ms
 from tests.recipes.crowd import KINDS, attempt, keep_trying, unexplained
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 from tests.servers.every import EVERY
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
@@ -95,26 +94,20 @@ async def test_the_list_command_prints_it(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("url", [name for name in EVERY if name != "mysql"], indirect=True)  # they lack it
-async def test_with_the_holders_of_earlier_releases(url, monkeypatch):
+@pytest.mark.parametrize("url", EVERY, indirect=True)
+async def test_with_a_holder_of_the_previous_release(url, monkeypatch):
     monkeypatch.setattr(election_wait, "GIVING_UP_PARTS", 0.001)  # a try that waited for a holder would fail
     command = (sys.executable, "-c", OLD_HOLDER, url)
     async with connect(url) as cluster, Lock(cluster, "new", holder="current").hold():
         await listed_since_ms(cluster, "lock/new")
-        for release in releases():
-            env = released_env(release)
-            old = await asyncio.create_subprocess_exec(*command, env=env, stdin=PIPE, stdout=PIPE)
-            try:
-                assert old.stdout is not None
-                seen = (await old.stdout.readline()).decode()
-                if release == "0.1.0":  # it knows no encoding of the time that kazoo can read too
-                    assert re.fullmatch(r"current b'.*since_ms.*'\n", seen)
-                else:
-                    assert seen == "current b''\n"
-                assert (await attempt(KINDS["lock"], cluster, time.monotonic)).got is None
-                (summary,) = await cluster.elections("lock/x")
-                assert summary.leader is not None
-                if release == "0.3.0":  # earlier ones keep a history for every lock
-                    assert summary.since_ms is None
-            finally:
-                await old.communicate(b"\n")
+        old = await asyncio.create_subprocess_exec(
+            *command, env=released_env(PREVIOUS), stdin=PIPE, stdout=PIPE
+        )
+        try:
+            assert old.stdout is not None
+            assert await old.stdout.readline() == b"current b''\n"
+            assert (await attempt(KINDS["lock"], cluster, time.monotonic)).got is None
+            (summary,) = await cluster.elections("lock/x")
+            assert summary.leader is not None
+        finally:
+            await old.communicate(b"\n")

@@ -2,8 +2,6 @@
 
 import asyncio
 import secrets
-import subprocess
-import sys
 import time
 from email.utils import formatdate
 
@@ -14,7 +12,6 @@ import time_machine
 from incumbent.engines import expiry, overdue, registry
 from tests.engines.leading import lead, opened
 from tests.engines.test_short_lived_clients import OBSERVERS, holder
-from tests.releases.trees import released_env
 from tests.servers.every import EVERY
 from tests.servers.mysql import mysql
 from tests.servers.postgres import postgres
@@ -186,19 +183,9 @@ async def test_an_old_first_mark_outlasts_restarts_and_later_marks_but_no_renewa
 
 
 @pytest.mark.long
-async def test_a_holder_of_the_previous_release_is_not_marked(url):
+async def test_a_session_that_an_old_release_stored_is_not_marked(url):
     with holder(url, "old", TTL_S, release="0.5.0"):
         pass
     for _ in range(3):
         await asyncio.sleep(LATER_S)
         assert await is_held(url, "lock/old")
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("release", ["0.5.0", "0.6.0"])
-async def test_an_earlier_release_replaces_a_marked_holder(url, release):
-    group, _ = await silent_holder(url)
-    await asyncio.sleep(LATER_S)
-    assert await is_held(url, group)
-    command = [sys.executable, "-m", "incumbent", "run", "--wait", "0", url, group, "--", "true"]
-    assert subprocess.run(command, env=released_env(release), check=False, timeout=60).returncode == 0

@@ -22,7 +22,7 @@ from tests.engines.leading import opened
 from tests.engines.lock_names import new_session
 from tests.engines.redis.test_busy_locks import OLD_USER
 from tests.releases.processes import WAIT_S, until, worker
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
 
@@ -249,7 +249,7 @@ def cut_connections(server):
 @pytest.mark.parametrize(
     "rounds", [20, pytest.param(400, marks=[pytest.mark.long, pytest.mark.timeout(900)])]
 )
-async def test_random_faults_lose_no_wake_up_between_this_release_and_the_last(server, url, rounds):
+async def test_random_faults_lose_no_wake_up_between_this_release_and_the_previous_one(server, url, rounds):
     """The workers have no routine checks, and each round waits for all of them. So a lost wake-up stops its round."""
     rng = Random(1)
 
@@ -258,7 +258,7 @@ async def test_random_faults_lose_no_wake_up_between_this_release_and_the_last(s
         await asyncio.to_thread(cut_connections, server)
 
     async with AsyncExitStack() as stack:
-        envs = [None, None, released_env("0.6.0"), None]
+        envs = [None, None, released_env(PREVIOUS), None]
         calls = [await stack.enter_async_context(worker(env)) for env in envs]
         for call in calls:
             await call(turn_taker.connect, url)

@@ -17,7 +17,7 @@ from incumbent.errors import EngineUnavailable, IncarnationChanged, MemberGone, 
 from incumbent.run.supervisor import EXIT_NOT_LEADING
 from tests.engines.leading import lead, opened, until_reached
 from tests.engines.topologies.balancer import balancer
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 from tests.servers import mysql, postgres, redis
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux, pytest.mark.timeout(120)]
@@ -120,7 +120,7 @@ async def test_a_member_whose_join_was_lost_is_not_mistaken_for_one_with_its_rev
             assert await successor.claim(claimed.member) == claimed
 
 
-@pytest.mark.parametrize("contender", ["current", "0.5.0"])
+@pytest.mark.parametrize("contender", ["current", PREVIOUS])
 async def test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump(contender):
     env = None if contender == "current" else released_env(contender)
     with postgres.postgres(fsync="off") as server, balancer(server.addresses["primary"]) as front:

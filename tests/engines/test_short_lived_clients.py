@@ -18,7 +18,7 @@ from incumbent.recipes.lock import Lock
 from incumbent.recipes.membership import Membership
 from incumbent.recipes.semaphore import Semaphore
 from tests.engines.leading import opened
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 from tests.servers.every import EVERY
 from tests.servers.postgres import postgres
 
@@ -129,9 +129,9 @@ def test_a_live_holder_does_not_delay_anybody(url):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("url", IN_OLD_RELEASES, indirect=True)
-def test_a_live_holder_of_an_old_release_keeps_what_it_holds(url):
-    with holder(url, "old", ttl=10, release="0.2.0"):
+@pytest.mark.parametrize("url", OBSERVERS, indirect=True)
+def test_a_live_holder_of_the_previous_release_keeps_what_it_holds(url):
+    with holder(url, "old", ttl=10, release=PREVIOUS):
         free = asyncio.run(finds_free(url, "old"))
     assert not any(free.values()), free
 

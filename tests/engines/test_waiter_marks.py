@@ -2,7 +2,6 @@
 
 import asyncio
 import secrets
-import sys
 from contextlib import AsyncExitStack, aclosing
 from unittest.mock import AsyncMock
 
@@ -22,26 +21,11 @@ from tests.engines.etcd import engines as on_etcd
 from tests.engines.etcd.service import serving
 from tests.engines.etcd.test_logins import CHEAP, RIGHTS, add_user
 from tests.engines.etcd.test_moves import elect_another
-from tests.engines.fleet import roomy_server
 from tests.engines.memory_client import Fault, MemoryCluster
 from tests.engines.zookeeper.service import service
 from tests.engines.zookeeper.test_restored import back_up, go_back
-from tests.releases.trees import released_env
 
 ENGINES = ["cluster", *(pytest.param(name, marks=pytest.mark.slow) for name in ("etcd", "zookeeper"))]
-OLD_OPERATOR = """
-import asyncio, sys
-from incumbent.engines import registry
-
-async def main(url):
-    engine = await registry.connect(url)
-    *_, last = members = (await engine.roster("g")).members
-    await engine.remove("g", last.id, last.order)
-    print([each.value for each in members], [page async for page in engine.list_groups()])
-    await engine.close()
-
-asyncio.run(main(sys.argv[1]))
-"""
 
 
 def only(engine):
@@ -391,32 +375,3 @@ async def test_a_mark_that_a_restore_brought_back_does_not_count(kind, tmp_path,
         newcomer = await clients.connect()
         assert await is_skippable(newcomer)
         assert not await skip(newcomer, waiter)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("kind", ["cluster", "etcd", "zookeeper"])
-def test_an_earlier_release_sees_no_mark_and_leaves_a_harmless_one(kind, tmp_path):
-    async def check(url):
-        async with AsyncExitStack() as stack:
-            clients = Clients(url, stack)
-            engine = await clients.connect()
-            sessions = [await engine.open_session(600.0, secrets.token_hex(16)) for _ in range(2)]
-            (_, holder, _), _ = [await clients.stand(engine, session) for session in sessions]
-            old = await asyncio.create_subprocess_exec(
-                sys.executable,
-                "-c",
-                OLD_OPERATOR,
-                url,
-                env=released_env("0.3.0"),
-                stdout=asyncio.subprocess.PIPE,
-            )
-            assert (await old.communicate())[0] == b"[b'v', b'v'] [[StoredGroup(name='g', cells=())]]\n"
-            assert await stored_marks(engine, 2) == 1
-            await engine.leave(holder)
-            _, member, answer = await clients.stand(engine, sessions[1])
-            assert isinstance(answer, Claimed)
-            assert not await is_skippable(engine)
-            assert not await skip(engine, member)
-
-    with roomy_server(kind, tmp_path) as url:
-        asyncio.run(check(url))

@@ -21,7 +21,7 @@ from tests.engines.leading import opened
 from tests.examples import ROOT, sections
 from tests.recipes.issuing import issue
 from tests.releases.processes import worker
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 from tests.servers.every import EVERY
 from tests.servers.mysql import mysql
 from tests.servers.postgres import STANDBY, postgres
@@ -159,11 +159,11 @@ def test_the_clock_keeps_numbers_rising_after_a_lost_cell_up_to_the_last_incarna
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.timeout(180)
-async def test_the_first_release_with_sequences_continues_one_that_uses_the_clock_through_a_promotion():
-    """With an asynchronous standby, that release rejects numbers that are far above its offset and token."""
+async def test_the_previous_release_continues_a_sequence_that_uses_the_clock_through_a_promotion():
+    """With an asynchronous standby, it rejects numbers that are far above its offset and token."""
     with postgres(standby="asynchronous", fsync="off") as server:
         url, promoted = (f"{one}?standby=asynchronous" for one in (server.url(), server.url(STANDBY)))
-        async with worker(released_env("0.5.0")) as old:
+        async with worker(released_env(PREVIOUS)) as old:
             terms = [await old(issue, url), await issue(url, {"use_clock": True})]
             terms.append(await old(issue, url))
             server.until_replicated()

@@ -56,10 +56,6 @@ class Shouting(Text):
         return [output.upper() for output in super().apply(order, at_ms)]
 
 
-async def start_shouting_standby(directory, node, address):
-    await serve_standby(directory, node, address, Shouting(), 5)
-
-
 async def serve_standby(directory, node, address, machine, snapshot_every):
     cluster = await held.enter_async_context(connect(engine(directory)))
     running[node] = standby = Standby(

@@ -1,4 +1,4 @@
-"""A lock name on etcd and ZooKeeper is shared with earlier releases, although its bookkeeping is now removed."""
+"""A lock name on etcd and ZooKeeper is shared with the previous release, although its bookkeeping is removed."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from collections.abc import Iterator
 import pytest
 
 from incumbent.engines import registry
-from incumbent.engines.api import Claimed, ListingEngine
+from incumbent.engines.api import Claimed
 from tests.engines.etcd.service import serving
 from tests.engines.zookeeper.service import service
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
 
@@ -40,9 +40,10 @@ def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
         yield running.url().rstrip("/")
 
 
-@pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-async def test_tokens_rise_next_to_an_earlier_release(server: str, version: str) -> None:
-    url, environment, tokens = f"{server}/{version}", released_env(version), list[int]()
+async def test_tokens_rise_next_to_the_previous_release(server: str) -> None:
+    url = f"{server}/shared"
+    environment = released_env(PREVIOUS)
+    tokens = list[int]()
 
     async def hold_with_the_old_release() -> None:
         command = [sys.executable, "-c", HOLD, url]
@@ -51,16 +52,9 @@ async def test_tokens_rise_next_to_an_earlier_release(server: str, version: str)
     await hold_with_the_old_release()
     engine = await registry.connect(f"{url}?timeout=30")
     try:
-        assert isinstance(engine, ListingEngine)
         session = await engine.open_session(600, "current")
-        (left,) = [group async for page in engine.list_groups() for group in page]
-        assert left.name == "lock/order"
-        assert left.cells
-        cells = {name: (await engine.read_cell(left.name, name)).version for name in left.cells}
-        assert await engine.prune_group(left.name, cells)
-        assert [page async for page in engine.list_groups()] == []
         for others in (0, OTHER_NAMES):
-            for group in (left.name, *(f"lock/{number}" for number in range(others))):
+            for group in ("lock/order", *(f"lock/{number}" for number in range(others))):
                 member, answer = await engine.stand(session, group, "r", b"")
                 assert isinstance(answer, Claimed)
                 tokens.append(answer.token)

@@ -1,4 +1,4 @@
-"""Running clients of 0.6.0 and of this release, while the nodes are upgraded, moved and rolled back."""
+"""Running clients of the previous release and of this one, while the nodes are upgraded, moved and rolled back."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from incumbent.recipes import KeyRouter, ShardedClient
 from incumbent.recipes.partition_logs import PartitionClient
 from tests.releases import extensions, systems
 from tests.releases.processes import WAIT_S, free_address, held, until, worker
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 from tests.releases.workloads import KEYS
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(400)]
@@ -45,7 +45,7 @@ async def write(letter):
 
 
 async def test_log_and_standby_clients_follow_an_upgrade_a_move_and_a_rollback(tmp_path):
-    old = released_env("0.6.0")
+    old = released_env(PREVIOUS)
     addresses = {node: (free_address(), free_address()) for node in "ab"}
     letters = iter("abcdefghijklmnopqrstuvwxyz")
     text = ""
@@ -75,7 +75,6 @@ async def test_log_and_standby_clients_follow_an_upgrade_a_move_and_a_rollback(t
 
 
 async def test_router_follows_a_cache_whose_coordinator_changes_release(tmp_path):
-    """A coordinator of 0.6.0 drops the cache's origin, and the next new one draws another."""
     router = KeyRouter("abc")
     calls = {}
 
@@ -93,7 +92,7 @@ async def test_router_follows_a_cache_whose_coordinator_changes_release(tmp_path
     async def all_serve():
         return {await owner_of(key) for key in KEYS} == calls.keys()
 
-    async with worker(released_env("0.6.0")) as old, AsyncExitStack() as first:
+    async with worker(released_env(PREVIOUS)) as old, AsyncExitStack() as first:
         calls["a"] = await first.enter_async_context(worker())
         await calls["a"](systems.serve_all_keys, tmp_path, "a")
         await old(systems.start_cache, tmp_path, "b")

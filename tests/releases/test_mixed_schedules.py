@@ -1,4 +1,4 @@
-"""Leaders of this release and of the last one without outcomes take turns on a schedule."""
+"""Leaders of this release and of the previous one take turns on a schedule."""
 
 import subprocess
 import sys
@@ -9,11 +9,10 @@ import pytest
 
 import incumbent
 from tests.contrib.differential import until
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
 
-OLD = "0.7.0"
 WORKER = """
 import os, sys, incumbent
 url, now, at_least_once, how = sys.argv[1:]
@@ -30,14 +29,14 @@ incumbent.recipes.blocking.Schedule(client, "s", wall=lambda: float(now), at_lea
 
 
 @pytest.mark.parametrize("at_least_once", [False, True])
-def test_each_tick_runs_once_and_a_run_of_the_earlier_release_clears_the_flag(tmp_path, at_least_once):
+def test_each_tick_runs_once_and_has_its_outcome(tmp_path, at_least_once):
     ticks = []
 
     @contextmanager
     def leading(how, now):
         program = f"import incumbent.recipes.blocking{WORKER}"
         command = [sys.executable, "-c", program, f"local://{tmp_path}", str(now), str(at_least_once), how]
-        env = released_env(OLD) if how == "old" else None
+        env = released_env(PREVIOUS) if how == "old" else None
         with subprocess.Popen(command, env=env, stdout=subprocess.PIPE) as process:
             try:
                 yield process
@@ -52,18 +51,16 @@ def test_each_tick_runs_once_and_a_run_of_the_earlier_release_clears_the_flag(tm
         operations = client.election("schedule/s").operations
         with leading("new", 50):
             until(last_run)
-        for now, how, outcome in ((100, "new", "succeeded"), (200, "old", None), (400, "new", "succeeded")):
+        for now, how in ((100, "new"), (200, "old"), (400, "new")):
             with leading(how, now):
-                until(lambda: last_run() == [(now * 1000, how, outcome, None)])  # noqa: B023
-                time.sleep(0.2)  # the earlier release records a run before it begins
+                until(lambda: last_run() == [(now * 1000, how, "succeeded", None)])  # noqa: B023
         with leading("dies", 500) as process:
             process.wait()
         until(lambda: last_run()[0][2] == "unknown" or at_least_once)
         with leading("old", 600):
-            until(lambda: last_run() == [(600_000, "old", None, None)])
-            time.sleep(0.2)
+            until(lambda: last_run() == [(600_000, "old", "succeeded", None)])
         with leading("new", 650):
             until(lambda: client.election("schedule/s").leader())
             time.sleep(0.5)
-            assert last_run() == [(600_000, "old", None, None)]
+            assert last_run() == [(600_000, "old", "succeeded", None)]
     assert ticks == [100, 200, 300, 400, 500, *[500] * at_least_once, 600]

@@ -1,4 +1,4 @@
-"""Voters are rolled back to the latest release, and the tools of each version work with the other's voters."""
+"""Voters are rolled back to the previous release, and the tools of each version work with the other's voters."""
 
 import asyncio
 import subprocess
@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from incumbent.engines import registry
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 from tests.voter.processes import COMMAND, processes, until
 from tests.voter.test_operating import keys, put
 
@@ -15,7 +15,7 @@ from tests.voter.test_operating import keys, put
 @pytest.mark.long
 @pytest.mark.timeout(180)
 def test_a_cluster_is_rolled_back_one_voter_at_a_time(tmp_path):
-    released = ("env", f"PYTHONPATH={released_env(releases()[-1])['PYTHONPATH']}", *COMMAND)
+    released = ("env", f"PYTHONPATH={released_env(PREVIOUS)['PYTHONPATH']}", *COMMAND)
     with processes(tmp_path, "abc") as nodes:
         nodes.form(*"abc")
         put(nodes, b"k-new")

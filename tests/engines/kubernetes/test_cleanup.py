@@ -21,7 +21,7 @@ from incumbent.testing.kubernetes import Fault, Harm
 from tests.engines.kubernetes.lab import KubernetesLab, claimed, kubernetes_lab, leading
 from tests.engines.lock_names import cycle, cycle_in_worker, new_session
 from tests.releases.processes import until, worker
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 
 pytestmark = pytest.mark.slow
 NAMES = int(os.environ.get("INCUMBENT_TEST_NAMES", "24"))
@@ -89,12 +89,11 @@ async def test_free_elections_with_cells_are_not_kept_in_memory(lab: KubernetesL
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", releases())
-async def test_an_earlier_release_uses_a_pruned_name(lab: KubernetesLab, version: str) -> None:
+async def test_the_previous_release_uses_a_pruned_name(lab: KubernetesLab) -> None:
     """P30: tokens rise."""
     engine, tokens = await lab.engine(timeout_s=30), []
     session = await new_session(engine)
-    async with worker(released_env(version)) as old:
+    async with worker(released_env(PREVIOUS)) as old:
         for _ in range(2):
             tokens += [await old(cycle_in_worker, f"{lab.url}&timeout=30", "lock/g")]
             tokens += [await cycle(engine, session, "lock/g")]

@@ -50,10 +50,6 @@ async def leave():
     await own.engine.leave(own.member)
 
 
-async def remove(member_id, revision):
-    return await own.engine.remove("g", member_id, revision)
-
-
 async def join_group(group):
     await stand(own.engine, group)
 

@@ -12,14 +12,14 @@ from incumbent.engines.local.boot import Boot
 from incumbent.engines.local.engine import LocalEngine
 from incumbent.errors import Unsupported
 from tests.guardian.sidecar.pod import UNSHARE, first_process, need_namespaces
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import released_env
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
 TTL_S = 600
 HOUR_S = 3600
 OLD = "0.6.0"
-"""The last release that records no offsets."""
+"""The last release that records no offsets. Nothing rejects its processes, so they must not cause an overlap."""
 NO_OFFSETS = "no-offsets"
 """In place of a release: the current source, unable to read its offset. Mutants run without the git history."""
 HIDE_OFFSETS = "from incumbent.engines.local import boot; boot.TIME_OFFSETS /= 'missing'"
@@ -71,7 +71,7 @@ def start(tmp_path):
             prefix = ("nsenter", "--time", "--no-fork", f"--target={first_process(beside.pid)}")
         source = HIDE_OFFSETS + PROGRAM if release == NO_OFFSETS else PROGRAM
         command = [*prefix, sys.executable, "-u", "-c", source, f"local://{tmp_path}{options}"]
-        env = released_env(release) if release in releases() else os.environ
+        env = released_env(release) if release == OLD else os.environ
         program = Program(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         stack.enter_context(program)
         stack.callback(program.kill)
@@ -148,17 +148,10 @@ assert this_boot().offset_ns is None
     subprocess.run([*UNSHARE, "--boottime=5", sys.executable, "-c", program], check=True)
 
 
-def old_releases():
-    """The ids of the earlier ones have no dots, which leaves them to `make test-all`."""
-    earlier = releases()[: releases().index(OLD)]
-    return [OLD, *(pytest.param(each, marks=pytest.mark.long, id=each.replace(".", "_")) for each in earlier)]
-
-
-@pytest.mark.parametrize("release", old_releases())
 @pytest.mark.parametrize(("order", "offset_s"), [("old-new", 0), ("new-old", 0), ("old-new", HOUR_S)])
-def test_an_old_process_shares_its_container_also_after_another_has_joined(start, release, order, offset_s):
+def test_an_old_process_shares_its_container_also_after_another_has_joined(start, order, offset_s):
     new = start(offset_s=offset_s)
-    old = start(beside=new, release=release)
+    old = start(beside=new, release=OLD)
     first, second = (old, new) if order == "old-new" else (new, old)
     assert first.do("join") == "Claimed"
     assert second.do("join") == "Waiting"
@@ -186,7 +179,7 @@ def test_an_old_holder_in_another_container_is_not_expired(start, release, old_s
     assert old.do("renew") == "ok"
 
 
-@pytest.mark.parametrize("release", [NO_OFFSETS, *old_releases()])
+@pytest.mark.parametrize("release", [NO_OFFSETS, OLD])
 def test_a_holder_on_an_unknown_clock_that_looks_expired_keeps_one_more_lease(start, tmp_path, release):
     old = start(offset_s=HOUR_S, release=release)
     new = start(offset_s=2 * HOUR_S)

@@ -16,7 +16,7 @@ from incumbent.engines.local.store import LocalStore
 from incumbent.engines.local.wakeups import WakeupSocket
 from tests.releases import workloads
 from tests.releases.processes import worker
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 
 
 @pytest.fixture
@@ -105,10 +105,9 @@ async def test_many_watches_share_one_query_and_one_descriptor(engine, monkeypat
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.timeout(240)
-@pytest.mark.parametrize("version", releases())
-async def test_tokens_rise_across_releases_and_pruning(version, engine, tmp_path):
+async def test_tokens_rise_across_releases_and_pruning(engine, tmp_path):
     url, tokens = f"local://{tmp_path / 'engine'}", []
-    async with worker(released_env(version)) as old:
+    async with worker(released_env(PREVIOUS)) as old:
         for _ in range(2):
             tokens.append(await old(workloads.lead_once, url, "old"))
             ((group,),) = [page async for page in engine.list_groups()]

@@ -1,4 +1,4 @@
-"""Earlier releases respect the lease that a session gets after an outage."""
+"""The previous release respects the lease that a session gets after an outage."""
 
 import pytest
 
@@ -8,20 +8,19 @@ from tests.engines.local import queues
 from tests.engines.local.test_clocks import age_sessions
 from tests.engines.topologies.local import LocalDirectory
 from tests.releases.processes import worker
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 
 TTL_S = 60
 """Shorter than the machine's uptime, which limits how long an outage can have lasted."""
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", releases())
-async def test_an_old_process_expires_an_extended_session_only_after_its_new_lease(
-    version, tmp_path, close_later
+async def test_the_previous_release_expires_an_extended_session_only_after_its_new_lease(
+    tmp_path, close_later
 ):
     directory = LocalDirectory(tmp_path)
     engine = close_later(await LocalEngine.open(directory.path, busy_timeout_s=0))
-    async with worker(released_env(version)) as old:
+    async with worker(released_env(PREVIOUS)) as old:
         await old(queues.connect, str(directory.path))
         await engine.join(await engine.open_session(TTL_S, "session"), "g", "member", b"")
         age_sessions(directory.path, TTL_S)

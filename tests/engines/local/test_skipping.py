@@ -14,10 +14,7 @@ from incumbent.engines.local.directory import DATABASE
 from incumbent.engines.local.engine import LocalEngine
 from incumbent.engines.local.store import LocalStore
 from incumbent.errors import MemberGone
-from tests.engines.local import queues
 from tests.engines.local.queues import stand
-from tests.releases.processes import worker
-from tests.releases.trees import released_env
 
 
 @pytest.fixture
@@ -128,20 +125,3 @@ async def test_a_holder_notices_a_restored_copy_that_lacks_its_claim(engine, tmp
     (tmp_path / "copy").rename(directory)
     with pytest.raises(MemberGone):
         await engine.claim(waiter)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("version", ["0.1.0", "0.5.0"])  # later releases mark their waiters
-async def test_an_earlier_release_is_never_skipped_and_leaves_no_mark_behind(version, tmp_path, close_later):
-    async with worker(released_env(version)) as old:
-        await old(queues.connect, tmp_path / "engine")
-        engine = close_later(await LocalEngine.open(tmp_path / "engine"))
-        (holder, _), (waiter, _) = await stand(engine), await stand(engine)
-        await old(queues.join_queue)
-        assert marks(tmp_path) == [waiter.revision]
-        assert await old(queues.remove, waiter.id, waiter.revision)
-        assert marks(tmp_path) == []
-        await engine.leave(holder)
-        (theirs,) = (await engine.roster("g")).members
-        assert not await engine.skip("g", theirs.id, theirs.order)
-        assert await old(queues.become_first) == theirs.order

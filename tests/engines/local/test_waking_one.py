@@ -21,7 +21,7 @@ from tests.engines.local import queues
 from tests.engines.local.process import Process
 from tests.engines.local.queues import stand, until_first
 from tests.releases.processes import background, worker
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 
 PATIENCE_S = 30
 
@@ -282,12 +282,9 @@ async def test_a_holders_death_is_noticed_past_a_waiter_that_cannot_see_it(clien
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "version", [*(pytest.param(each, marks=pytest.mark.long) for each in releases()[:-1]), releases()[-1]]
-)
-async def test_old_and_new_releases_wake_each_other(version, client, directory):
+async def test_this_release_and_the_previous_one_wake_each_other(client, directory):
     engine = await client()
-    async with worker(released_env(version)) as old:
+    async with worker(released_env(PREVIOUS)) as old:
         await old(queues.connect, directory)
         holder, _ = await stand(engine)
         await old(queues.join_queue)

@@ -16,7 +16,7 @@ from tests.engines.leading import lead, opened, until_reached
 from tests.engines.mysql.test_restores import codes
 from tests.engines.topologies.balancer import Balancer, balancer
 from tests.net.ports import free_addresses
-from tests.releases.trees import released_tree
+from tests.releases.trees import PREVIOUS, released_tree
 from tests.servers.mysql import MARIADB, NEWEST, OLDEST, PASSWORD, PRIMARY, REPLICA, mysql, replication_group
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
@@ -172,7 +172,7 @@ def test_a_leader_on_an_open_connection_steps_down_before_the_new_server_elects(
 @pytest.mark.parametrize("options", ["", "?standby=asynchronous"], ids=["plain", "asynchronous"])
 @pytest.mark.parametrize("order", [("old", "new"), ("new", "old")], ids="-".join)
 def test_two_releases_share_a_table_through_a_switchover_without_overlap(standing, order, options):
-    environments = {"old": {"PYTHONPATH": str(released_tree("0.4.0") / "src")}}
+    environments = {"old": {"PYTHONPATH": str(released_tree(PREVIOUS) / "src")}}
     with mysql(replica=True) as pair, balancer(pair.addresses[PRIMARY]) as front:
         url = pair.url().replace(pair.host(), front.host) + options
         for name in order:

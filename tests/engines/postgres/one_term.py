@@ -1,4 +1,4 @@
-"""A short-lived leader that runs under every release."""
+"""A short-lived leader that runs under the previous release too."""
 
 import asyncio
 

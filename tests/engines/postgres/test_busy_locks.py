@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from incumbent.engines import registry, wakeups
-from incumbent.engines.api import CellWrite, Claimed, Member, Waiting
+from incumbent.engines.api import CellWrite, Claimed
 from incumbent.engines.postgres import functions, queries, ringing
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.pool import PostgresTransaction
@@ -15,11 +15,9 @@ from incumbent.engines.postgres.settings import PostgresSettings
 from incumbent.errors import MemberGone
 from tests.engines.leading import opened
 from tests.engines.lock_names import cycle, new_session
-from tests.engines.postgres import released_waiter
 from tests.engines.postgres.test_batches import batched, locked, sent, until_waiting  # noqa: F401
 from tests.engines.postgres.test_functions import RIGHTS
-from tests.releases.processes import until, worker
-from tests.releases.trees import WITHOUT_MARKS, released_env
+from tests.releases.processes import until
 from tests.servers.postgres import STANDBY, postgres
 
 pytestmark = pytest.mark.slow
@@ -351,34 +349,3 @@ async def test_a_role_can_upgrade_before_the_owner(server, url, schema, engine):
                 await client.leave(front)
                 await asyncio.wait_for(news.wait(), WAIT_S)
         assert isinstance(await early.claim(third), Claimed)
-
-
-@pytest.mark.parametrize(
-    "version",
-    [pytest.param(each, marks=[] if each == "0.5.0" else pytest.mark.long) for each in WITHOUT_MARKS],
-)
-async def test_an_earlier_release_ignores_marks_and_both_wake_each_other(url, engine, version):
-    async with worker(released_env(version)) as old:
-        _, holder, _ = await stand(engine)
-        session, second, _ = await stand(engine)
-        theirs = Member("g", *await old(released_waiter.stand, url))
-        _, last, answer = await stand(engine)
-        assert isinstance(answer, Waiting)
-        assert not isinstance(answer.cursor, wakeups.BellCursor)
-        assert await old(released_waiter.look, session.ref.hex()) == [4, ["g"]]
-        assert [each.is_skippable for each in (await engine.roster("g")).members] == [
-            False,
-            True,
-            False,
-            True,
-        ]
-        await engine.leave(holder)
-        await old(released_waiter.watch)
-        await engine.leave(second)
-        await old(released_waiter.until_woken)
-        assert not await skip(engine, theirs)
-        waiting = asyncio.create_task(woken(engine, await engine.claim(last)))
-        await until(lambda: engine._wakeups._news.get("g"))
-        await old(released_waiter.leave)
-        await asyncio.wait_for(waiting, WAIT_S)
-        assert isinstance(await engine.claim(last), Claimed)

@@ -20,7 +20,7 @@ from tests.engines.leading import lead, opened
 from tests.engines.lock_names import cycle, cycle_in_worker, new_session
 from tests.engines.postgres.test_functions import RIGHTS
 from tests.releases.processes import until, worker
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import PREVIOUS, released_env
 from tests.servers.postgres import PRIMARY, Postgres, postgres
 
 pytestmark = pytest.mark.slow
@@ -79,10 +79,8 @@ async def test_what_a_dead_process_left_is_swept_by_another(server: Postgres, ur
         await until(lambda: rows(server, schema, "session") == 1)
 
 
-@pytest.mark.parametrize(
-    "version", [None, *(pytest.param(each, marks=pytest.mark.long) for each in releases())]
-)
-async def test_tokens_of_a_swept_name_rise_in_every_release(
+@pytest.mark.parametrize("version", [None, pytest.param(PREVIOUS, marks=pytest.mark.long)])
+async def test_tokens_of_a_swept_name_rise_for_other_processes(
     server: Postgres, url: str, schema: str, version: str | None
 ) -> None:
     """P30: also if the counter was far ahead of the server's clock, from which a new row starts."""

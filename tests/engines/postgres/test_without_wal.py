@@ -15,7 +15,7 @@ from tests.engines.leading import ended_by_the_guardian, incarnation_raised, lea
 from tests.engines.postgres.one_term import token_of_one_term
 from tests.engines.postgres.test_conformance import PostgresHarness
 from tests.releases.processes import worker
-from tests.releases.trees import env_of, released_tree, releases
+from tests.releases.trees import PREVIOUS, env_of, released_tree
 from tests.servers.pgbouncer import pgbouncer
 from tests.servers.postgres import STANDBY, postgres
 
@@ -122,9 +122,7 @@ async def test_a_restricted_role_needs_the_owner_to_connect_to_a_schema_without_
         assert await token_of_one_term(restricted(url)) > before
 
 
-@pytest.mark.parametrize(
-    "release", ["current", *(pytest.param(each, marks=pytest.mark.long) for each in releases("0.2.0"))]
-)
+@pytest.mark.parametrize("release", ["current", pytest.param(PREVIOUS, marks=pytest.mark.long)])
 async def test_tokens_rise_among_all_roles_if_a_restricted_one_is_first_after_a_promotion(pair, release):
     async with worker(None if release == "current" else env_of(released_tree(release))) as call:
         tokens = [await call(token_of_one_term, pair.url()), await token_of_one_term(pair.url())]

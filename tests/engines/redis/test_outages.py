@@ -18,7 +18,7 @@ from tests.engines.redis.test_refusals import full_disk
 from tests.engines.redis.test_restarts import server, url  # noqa: F401 - fixtures
 from tests.releases import holders
 from tests.releases.processes import worker
-from tests.releases.trees import released_env
+from tests.releases.trees import PREVIOUS, released_env
 from tests.servers.write_faults import redis_paused_writes, redis_revoked_writes, redis_without_its_replica
 
 pytestmark = pytest.mark.slow
@@ -116,26 +116,23 @@ async def test_a_renewal_that_only_clears_the_flag_resets_the_count_once_it_is_s
     for _ in range(OUTAGES_MAX + 2):
         await outage(lab, left_s=60 if seen_by == "a revival" else 0)
         assert await holders_time_s(lab) == TTL_S
-        lab.server.ask("HDEL", lab.key, "revived")  # as the renewal of an earlier release does
+        lab.server.ask("HDEL", lab.key, "revived")  # as a renewal up to release 0.7.0 does
         if seen_by == "a waiter":
             await lab.waiter.claim(lab.member)
 
 
-@pytest.mark.parametrize("version", ["0.5.0", "0.7.0"])
-async def test_a_live_holder_of_an_earlier_release_keeps_its_lock_through_separate_outages(lab, version):
-    async with worker(released_env(version)) as old:
+async def test_a_live_holder_of_the_previous_release_keeps_its_lock_through_separate_outages(lab):
+    async with worker(released_env(PREVIOUS)) as old:
         await lab.holder.end_session(lab.held.ref)
         await lab.waiter.leave(lab.member)
         others = set(lab.server.ask("KEYS", "*}s:*"))
         await old(holders.hold, lab.url, "g", TTL_S)
         (lab.key,) = set(lab.server.ask("KEYS", "*}s:*")) - others
         lab.member = await lab.waiter.join(lab.session, "g", "r2", b"")
-        for number in range(2 * OUTAGES_MAX):
+        for _ in range(2 * OUTAGES_MAX):
             await outage(lab)
             assert await holders_time_s(lab) == TTL_S
             await old(holders.renew)
-            if number == OUTAGES_MAX - 1:  # until then, no process of this release has seen it renew
-                await lab.waiter.claim(lab.member)
 
 
 async def test_a_holder_that_another_client_has_removed_stays_gone(lab):

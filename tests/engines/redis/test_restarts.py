@@ -9,8 +9,6 @@ from incumbent.engines.api import Claimed, Waiting
 from incumbent.errors import IncarnationChanged, SessionGone
 from incumbent.recipes import Lock
 from tests.engines.leading import lead, opened
-from tests.releases.processes import worker
-from tests.releases.trees import released_env
 from tests.servers.redis import REPLICA, redis
 
 pytestmark = pytest.mark.slow
@@ -144,26 +142,6 @@ async def test_an_observer_that_may_not_revive_sessions_still_reads(server, engi
         assert (await viewer.roster("g")).members == ()
     assert server.ask("KEYS", "*}s:*") == []
     assert await engine.claim(claimed.member) == claimed
-
-
-async def attempt(url):
-    """In a worker."""
-    async with opened(url) as engine:
-        session = await engine.open_session(60, "old")
-        return type((await engine.stand(session, "g", "r", b""))[1]).__name__
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("old_is_first", [False, True])
-async def test_release_0_4_0_waits_for_a_holder_once_it_was_revived(server, engine, url, old_is_first):
-    session, _ = await lead(engine)
-    await restart(server)
-    async with worker(released_env("0.4.0")) as call:
-        if not old_is_first:
-            await engine.renew(session)
-        assert await call(attempt, url) == ("Claimed" if old_is_first else "Waiting")
-    await engine.renew(session)
-    assert len((await engine.roster("g")).members) == (1 if old_is_first else 2)
 
 
 async def test_nothing_is_revived_after_a_failover_that_release_0_4_0_noticed(server, engine):

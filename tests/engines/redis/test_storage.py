@@ -18,9 +18,8 @@ from incumbent.errors import EngineUnavailable, NotAllowed
 from tests.engines.leading import lead, opened
 from tests.releases import workloads
 from tests.releases.processes import until, worker
-from tests.releases.trees import released_env, releases
-from tests.servers.packages import has_debian_packages
-from tests.servers.redis import DEBIAN, Redis, redis
+from tests.releases.trees import PREVIOUS, released_env
+from tests.servers.redis import Redis, redis
 from tests.servers.wallclock import WallClock
 
 pytestmark = pytest.mark.slow
@@ -130,20 +129,10 @@ async def test_tokens_of_a_deleted_group_rise_after_the_clock_went_back(tmp_path
             assert int(server.ask("HGET", "{incumbent}g:g", "last")) == second
 
 
-@pytest.fixture
-def redis_7(tmp_path: Path) -> Iterator[Redis]:
-    """Release 0.2.0 cannot open a session on Redis 8.8."""
-    with redis(tmp_path, persistent=False, version=DEBIAN if has_debian_packages() else "7.0") as server:
-        yield server
-
-
 @pytest.mark.long
-@pytest.mark.parametrize("version", releases())
-async def test_earlier_releases_share_names_and_their_remains_are_pruned(
-    version: str, redis_7: Redis
-) -> None:
-    url, group = f"{redis_7.url()}?accept=advisory&timeout=30", workloads.ELECTION
-    async with opened(url) as engine, worker(released_env(version)) as call:
+async def test_the_previous_release_shares_a_name_and_its_remains_are_pruned(server: Redis, url: str) -> None:
+    group = workloads.ELECTION
+    async with opened(url) as engine, worker(released_env(PREVIOUS)) as call:
         session = await engine.open_session(600.0, secrets.token_hex(16))
         tokens = [await turn(engine, session, group)]
         for _ in range(2):
@@ -152,7 +141,7 @@ async def test_earlier_releases_share_names_and_their_remains_are_pruned(
             (found,) = [each async for page in engine.list_groups() for each in page]
             versions = {name: (await engine.read_cell(group, name)).version for name in found.cells}
             assert await engine.prune_group(found.name, versions)
-            assert len(stored(redis_7)) == 2
+            assert len(stored(server)) == 2
     assert tokens == sorted(set(tokens))
 
 

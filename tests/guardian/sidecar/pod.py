@@ -13,7 +13,6 @@ import incumbent
 from tests.servers.packages import ROOT, NotAvailable
 
 UNSHARE_PID = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
-"""For releases up to 0.6.0, which can't share a local directory between time namespaces."""
 UNSHARE = (*UNSHARE_PID, "--time")
 PATIENCE_S = 20
 TTL_S = 40

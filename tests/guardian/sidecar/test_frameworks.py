@@ -1,4 +1,4 @@
-"""The guard works for web servers, Celery, Django and earlier releases, whose code doesn't mention it."""
+"""The guard works for web servers, Celery and Django, whose code doesn't mention it."""
 
 import os
 import shutil
@@ -6,9 +6,8 @@ import sys
 
 import pytest
 
-from tests.guardian.sidecar.pod import TTL_S, UNSHARE_PID, Pod, leader, until
+from tests.guardian.sidecar.pod import TTL_S, until
 from tests.hosts.hosts import gevent_if
-from tests.releases.trees import released_tree, releases
 from tests.servers.packages import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.linux]
@@ -95,13 +94,3 @@ def test_the_lead_command_of_django_is_guarded(pod, tmp_path):
     server = pod.start([*command, "import time; print('LED', flush=True); time.sleep(99)"]).says("LED")
     assert_guarded(pod, guard, server, 1)
     until(lambda: not pod.files(), pod.files)
-
-
-@pytest.mark.parametrize("version", releases(since="0.2.0"))
-def test_the_resume_file_of_an_earlier_release_is_guarded(version, tmp_path):
-    with Pod(f"local://{tmp_path}/engine?detect_death=no", tmp_path, UNSHARE_PID) as pod:
-        source, path = released_tree(version) / "src", pod.volume / "leader"
-        program = leader(before="print(incumbent.__file__)", options=f"resume={str(path)!r}")
-        guard = pod.guard(path)
-        holder = pod.start(program, PYTHONPATH=str(source)).says("leading").says(str(source))
-        assert_guarded(pod, guard, holder, 1)
