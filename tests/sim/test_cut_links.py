@@ -35,8 +35,8 @@ def test_a_run_with_cut_links_is_repeatable():
 def test_the_check_fails_if_followers_relay_only_some_requests(monkeypatch, renewals, failure):
     leader_for = Relay.leader_for
 
-    def only_some(self, connection, call):
-        return leader_for(self, connection, call) if isinstance(call.request, Renew) == renewals else None
+    def only_some(self, call):
+        return leader_for(self, call) if isinstance(call.request, Renew) == renewals else None
 
     monkeypatch.setattr(Relay, "leader_for", only_some)
     with pytest.raises(InvariantViolated, match=failure):
