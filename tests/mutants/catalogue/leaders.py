@@ -530,10 +530,10 @@ LEADERS: Final[tuple[Mutant, ...]] = (
         promises=("P75",),
     ),
     Mutant(
-        "incidents: a paused leader's term ends when it resumes",
+        "incidents: a paused leader's term ends a second before its deadline",
         ACTIVE_TERM,
         "min(self.ended_ns, self.state.deadline_ns)) // NS_PER_MS",
-        "self.ended_ns) // NS_PER_MS",
+        "min(self.ended_ns, self.state.deadline_ns - 10**9)) // NS_PER_MS",
         (incident("pauses"),),
     ),
     Mutant(
@@ -545,9 +545,9 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "incidents: the gap after a killed leader has no bounds",
-        "leadership/reports/predecessors.py",
-        "        if token is not None:\n",
-        "        if False:\n",
+        "leadership/state/history.py",
+        "None, record.began_ms - before.ended_after_ms",
+        "None, None",
         (incident("kills"),),
     ),
     Mutant(
