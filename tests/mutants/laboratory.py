@@ -14,7 +14,7 @@ from importlib.util import cache_from_source
 from pathlib import Path
 from typing import Final
 
-from tests.mutants.mutant import Finding, Killer, Mutant, Seeds
+from tests.mutants.mutant import Finding, Killer, Mutant, Scenario, Seeds, errors_in
 from tests.servers.packages import CACHE
 
 ROOT: Final = Path(__file__).parent.parent.parent
@@ -30,6 +30,8 @@ COPIED: Final = (
     "Makefile",
 )
 COMMAND_TIMEOUT_S: Final = 300.0
+SCENARIO_TIMEOUT_S: Final = 540.0
+"""Longer than a scenario's own timeout, after which it still stops its servers."""
 OUTPUT_CHARS_MAX: Final = 2_000
 RED: Final = 1
 """The exit code of a laboratory, and of pytest, that ran and found something; others mean that it could not run."""
@@ -106,6 +108,7 @@ def false_alarm(killer: Killer, tree: Path) -> str | None:
 def run(killer: Killer, home: Path) -> tuple[Fate, Finding]:
     """What one killer says of the source in `home`."""
     words = " ".join(killer.command)
+    timeout_s = SCENARIO_TIMEOUT_S if isinstance(killer, Scenario) else COMMAND_TIMEOUT_S
     try:
         done = subprocess.run(
             [sys.executable, "-m", *killer.command],
@@ -119,14 +122,14 @@ def run(killer: Killer, home: Path) -> tuple[Fate, Finding]:
             },
             capture_output=True,
             text=True,
-            timeout=COMMAND_TIMEOUT_S,
+            timeout=timeout_s,
             check=False,
         )
     except subprocess.TimeoutExpired:
-        return Fate.NOT_RUN, Finding(f"{words}: no end after {COMMAND_TIMEOUT_S:.0f} s")
+        return Fate.NOT_RUN, Finding(f"{words}: no end after {timeout_s:.0f} s")
     if done.returncode == RED and (finding := killer.finding(done.stdout)):
         return Fate.KILLED, finding
     if done.returncode != 0:
-        output = (done.stdout + done.stderr)[-OUTPUT_CHARS_MAX:]
+        output = errors_in(done.stdout)[:OUTPUT_CHARS_MAX] or (done.stdout + done.stderr)[-OUTPUT_CHARS_MAX:]
         return Fate.NOT_RUN, Finding(f"{words}: exit code {done.returncode}: {output}")
     return Fate.SURVIVED, Finding("-", killer.budget if isinstance(killer, Seeds) else 0)

@@ -14,6 +14,7 @@ from typing import ClassVar, Final, NamedTuple, TypeAlias
 
 Command: TypeAlias = tuple[str, ...]
 """After ``python -m``. Exit code 0: all is well; 1: something was found; anything else: it could not run."""
+SCENARIOS: Final = "tests/engines/test_topologies.py"
 
 
 class Finding(NamedTuple):
@@ -108,7 +109,31 @@ class Suite:
         return Finding(failed[1].rsplit("/", 1)[-1]) if failed else None
 
 
-Killer: TypeAlias = Seeds | Stories | Explorer | Suite
+@dataclass(frozen=True, slots=True)
+class Scenario:
+    """A scenario on real servers. Any other failure than the expected one, such as a server's, kills nothing."""
+
+    reads: ClassVar = "tests"
+
+    case: str  # TOPOLOGY-SCENARIO
+    failure: str  # a regular expression for the message of ScenarioFailed
+
+    @property
+    def command(self) -> Command:
+        return suite(f"{SCENARIOS}::test_the_declared_guarantees_hold[{self.case}]").command
+
+    def finding(self, output: str) -> Finding | None:
+        _, _, message = errors_in(output).partition("ScenarioFailed: ")
+        found = re.search(self.failure, message)
+        return Finding(f"{self.case}: {found[0].splitlines()[0]}") if found else None
+
+
+Killer: TypeAlias = Seeds | Stories | Explorer | Suite | Scenario
+
+
+def errors_in(output: str) -> str:
+    """The exceptions in pytest's output, without the source code that it quotes."""
+    return "\n".join(re.findall(r"^E {3,}(.*)", output, flags=re.MULTILINE))
 
 
 def suite(*ids: str) -> Suite:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.engines.topologies.topology import discover
 from tests.mutants import __main__ as command
 from tests.mutants.catalogue import MUTANTS
 from tests.mutants.laboratory import (
@@ -25,7 +26,7 @@ from tests.mutants.laboratory import (
     run,
     try_to_kill,
 )
-from tests.mutants.mutant import Explorer, Finding, Mutant, Seeds, Stories, suite
+from tests.mutants.mutant import SCENARIOS, Explorer, Finding, Mutant, Scenario, Seeds, Stories, suite
 
 SLICE = MUTANTS[::6]
 """So many are killed by a test here; the others by `make mutants`."""
@@ -37,6 +38,16 @@ HARMFUL = Mutant(
     "harmful", "ids.py", "TOKEN_NATIVE_BITS: Final = 56", "TOKEN_NATIVE_BITS: Final = 60", (IDS,)
 )
 GONE = Mutant("no such text", "ids.py", "no such text", "whatever")
+FAILING_SCENARIO = """
+import pytest
+
+class ScenarioFailed(AssertionError): ...
+
+@pytest.mark.parametrize("case", ["plain-restart"])
+def test_the_declared_guarantees_hold(case):
+    # pytest also prints this comment. ScenarioFailed: the waiter entered
+    raise {error}({message!r})
+"""
 
 
 @cache
@@ -82,6 +93,13 @@ def test_promises_are_named_by_their_numbers() -> None:
 
 def test_every_mutant_has_a_killer() -> None:
     assert [mutant.name for mutant in MUTANTS if not mutant.killers] == []
+
+
+@pytest.mark.slow
+def test_every_scenario_that_kills_a_mutant_exists() -> None:
+    cases = {f"{topology.name}-{name}" for topology in discover() for name in topology.scenarios}
+    named = {killer.case for mutant in MUTANTS for killer in mutant.killers if isinstance(killer, Scenario)}
+    assert named - cases == set()
 
 
 @pytest.mark.slow
@@ -140,6 +158,24 @@ def test_a_killer_that_is_red_without_a_mutant_kills_nobody(tree: Path, tmp_path
     why = false_alarm(suite(str(always_red)), tree)
     assert why is not None
     assert "red without any mutant" in why
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("error", "message", "fate"),
+    [
+        ("ScenarioFailed", "first problem\nthe waiter entered", Fate.KILLED),
+        ("ScenarioFailed", "the application did not start", Fate.NOT_RUN),
+        ("AssertionError", "the waiter entered", Fate.NOT_RUN),
+    ],
+)
+def test_a_scenario_only_kills_with_the_expected_failure(tmp_path, error, message, fate):
+    file = tmp_path / SCENARIOS
+    file.parent.mkdir(parents=True)
+    file.write_text(FAILING_SCENARIO.format(error=error, message=message))
+    found, finding = run(Scenario("plain-restart", "the waiter entered"), tmp_path)
+    assert found is fate
+    assert message.splitlines()[-1] in finding.what
 
 
 @pytest.mark.slow

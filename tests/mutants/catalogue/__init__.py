@@ -49,6 +49,7 @@ from tests.mutants.catalogue.run_outcomes import RUN_OUTCOMES
 from tests.mutants.catalogue.slow_disks import SLOW_WRITES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.stop_snapshots import STOP_SNAPSHOTS
+from tests.mutants.catalogue.topologies import TOPOLOGIES
 from tests.mutants.catalogue.transfers import TRANSFERS
 from tests.mutants.catalogue.verbs import VERBS
 from tests.mutants.catalogue.waiters import WAITERS
@@ -109,4 +110,5 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *STOP_SNAPSHOTS,
     *DATA_CLIENTS,
     *PAXOS,
+    *TOPOLOGIES,
 )
