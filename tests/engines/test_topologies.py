@@ -1,28 +1,15 @@
-"""Every replicated server in every scenario that applies to it: see `topologies`."""
+"""Every replicated server in every scenario that applies to it: see `topologies`.
+
+The mutants in `tests/mutants/catalogue/topologies.py` show that these scenarios can fail.
+"""
 
 import pytest
 
 from tests.engines.topologies.scenarios import ScenarioFailed, play
 from tests.engines.topologies.topology import discover
-from tests.releases.trees import released_tree
 
 pytestmark = [pytest.mark.long, pytest.mark.linux, pytest.mark.timeout(480)]
 TOPOLOGIES = discover()
-SECOND_HOLDER = r"(backup|export): \w+ began at \S+ while"
-FAULTS_OF_0_5_0 = {
-    "switchover": SECOND_HOLDER,
-    "link-failure": rf"(?s){SECOND_HOLDER}.*replication has stopped",
-    "slow-responses": "backup: old lost the lock",
-    "time-limit": "no caller with a time limit got the lock",
-    "standby-stopped": "`run` did no work: .*synchronous_standby_names",
-    "postgresql-crash-recovery-restart": "the waiter entered while the block was running",
-    "postgresql-plain-restart": "the stop that old began at .* did not finish",
-}
-"""By case, or else by scenario."""
-
-
-def source_of(release):
-    return {"PYTHONPATH": str(released_tree(release) / "src")}
 
 
 def cases(field, only=None):
@@ -43,43 +30,8 @@ def test_the_application_works_on_a_client_without_options(topology, scenario, t
     play(topology, scenario, tmp_path, on_a_client=True)
 
 
-@pytest.mark.meta
-@cases("fails_on_0_3_0")
-def test_the_scenario_catches_a_known_fault(topology, scenario, tmp_path):
-    with pytest.raises(ScenarioFailed, match=r"was still leading|lost its term|still leads"):
-        play(topology, scenario, tmp_path, source_of("0.3.0"), with_application=False)
-
-
-@pytest.mark.meta
-@cases("fails_on_0_4_0")
-def test_the_scenario_catches_a_fault_of_0_4_0(topology, scenario, tmp_path):
-    fault = (
-        "entered while the block was running" if scenario == "restart" else "did no work|tokens did not rise"
-    )
-    with pytest.raises(ScenarioFailed, match=fault):
-        play(topology, scenario, tmp_path, source_of("0.4.0"), with_application=False)
-
-
-@pytest.mark.meta
-@cases("fails_on_0_5_0")
-def test_the_scenario_catches_a_fault_of_0_5_0(topology, scenario, tmp_path):
-    fault = FAULTS_OF_0_5_0.get(f"{topology.name}-{scenario}") or FAULTS_OF_0_5_0[scenario]
-    with pytest.raises(ScenarioFailed, match=fault):
-        play(topology, scenario, tmp_path, source_of("0.5.0"))
-
-
-def half_failed_fault(scenario):
-    return "no short-lived caller got the lock" if scenario == "sleeping" else "a waiter entered while"
-
-
-@pytest.mark.meta
-@cases("fails_on_0_6_0")
-def test_the_scenario_catches_a_fault_of_0_6_0(topology, scenario, tmp_path):
-    with pytest.raises(ScenarioFailed, match=half_failed_fault(scenario)):
-        play(topology, scenario, tmp_path, source_of("0.6.0"), with_application=False)
-
-
 @cases("known_limits")
 def test_a_documented_limit_still_applies(topology, scenario, tmp_path):
-    with pytest.raises(ScenarioFailed, match=half_failed_fault(scenario)):
+    fault = "no short-lived caller got the lock" if scenario == "sleeping" else "a waiter entered while"
+    with pytest.raises(ScenarioFailed, match=fault):
         play(topology, scenario, tmp_path)

@@ -40,9 +40,7 @@ def parse(arguments):
     which.add_argument("--release", action="store_true", help="the release check")
     which.add_argument("--only", nargs="+", choices=GROUPS, help="only these groups of steps")
     which.add_argument("--engine", choices=WORDS, help="only what concerns this engine")
-    which.add_argument(
-        "--since", type=commit, help="the mutants and old releases' scenarios that changes since it touch"
-    )
+    which.add_argument("--since", type=commit, help="the mutants that changes since it touch")
     parser.add_argument("--restart", action="store_true", help="set the results so far aside")
     parser.add_argument("--show", action="store_true", help="only print the table")
     return parser.parse_args(arguments)
@@ -111,7 +109,7 @@ def main(arguments=None):
     options = parse(arguments)
     chosen = selected(options)
     if not chosen:
-        print("The changes touch no mutant and no scenario, so nothing was run.")
+        print("The changes touch no mutant, so nothing was run.")
         return 0
     record = record_of(ROOT, __version__, is_for_a_change=bool(options.engine or options.since))
     if options.show:

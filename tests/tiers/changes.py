@@ -1,4 +1,4 @@
-"""What git says of the checkout, and which mutants and scenarios a change touches."""
+"""What git says of the checkout, and which mutants a change touches."""
 
 import hashlib
 import subprocess
@@ -6,11 +6,10 @@ from functools import cache
 from importlib import import_module
 from pathlib import PurePosixPath
 
-from tests.mutants.mutant import Stories, Suite
+from tests.mutants.mutant import SCENARIOS, Scenario, Stories, Suite
 from tests.servers.packages import ROOT
 from tests.tiers.engines import WORDS, imports_of
 
-SCENARIOS = "tests/engines/test_topologies.py"
 TOPOLOGIES = "tests/engines/topologies"
 CATALOGUE = ROOT / "tests/mutants/catalogue"
 
@@ -60,7 +59,7 @@ def paths_of(mutant):
             yield from (test.partition("::")[0] for test in killer.ids)
         elif isinstance(killer, Stories):
             yield killer.reads
-        else:
+        elif not isinstance(killer, Scenario):  # see `touches_scenario`
             yield "src/incumbent/sim"
 
 
@@ -69,6 +68,8 @@ def touches_mutant(changed, mutant):
         if any(PurePosixPath(name).is_relative_to(path) for path in paths_of(mutant)):
             return True
         if mutant in mutants_defined_in(name):
+            return True
+        if any(isinstance(each, Scenario) and touches_scenario(name, each) for each in mutant.killers):
             return True
     return False
 
@@ -86,18 +87,15 @@ def is_used_by_scenarios(name):
     path = PurePosixPath(name)
     if name == SCENARIOS or path.is_relative_to(TOPOLOGIES):
         return True
-    if name == "tests/releases/trees.py":  # it provides the old releases
-        return True
     if not path.is_relative_to("tests/servers"):
         return False
     imports = "\n".join(map(imports_of, (ROOT / TOPOLOGIES).glob("*.py")))
     return path.stem in imports
 
 
-def engines_with_touched_scenarios(changed):
+def touches_scenario(name, scenario):
     """A file that is named after an engine touches its scenarios, and any other file those of all engines."""
-    touched = set()
-    for name in filter(is_used_by_scenarios, changed):
-        named = {engine for engine, words in WORDS.items() if any(word in name for word in words)}
-        touched |= named or WORDS.keys()
-    return touched
+    if not is_used_by_scenarios(name):
+        return False
+    named = {engine for engine, words in WORDS.items() if any(word in name for word in words)}
+    return not named or scenario.case.partition("-")[0] in named

@@ -1,4 +1,4 @@
-"""The application that runs through every scenario, in two processes. It also runs on release 0.5.0.
+"""The application that runs through every scenario, in two processes.
 
     python -m tests.engines.topologies.application RECORD LONG_TTL NAME URL
 

@@ -1,4 +1,4 @@
-"""A candidate that connects first and campaigns later. It also runs on release 0.3.0.
+"""A candidate that connects first and campaigns later.
 
     python -m tests.engines.topologies.candidate URL TTL HISTORY NAME GUARDIAN
 

@@ -33,7 +33,7 @@ def own_url(url):
 
 
 class Deployment:
-    def __init__(self, directory, servers, long_ttl_s, environment):
+    def __init__(self, directory, servers, long_ttl_s):
         argument = str(long_ttl_s)
         long_ttl_s = application.CLIENT_TTL_S if long_ttl_s == application.CLIENT else long_ttl_s
         self.urls = {OLD: own_url(servers.old_url), NEW: own_url(servers.new_url)}
@@ -46,7 +46,7 @@ class Deployment:
         self._routine = [(LEADER, None), *product(SHORT_LOCKS, PROCESSES)]
         self._routine += product([WRITE], PROCESSES) if has_data(servers.new_url) else []
         command = (application.__name__, str(self._record), argument)
-        self._programs = Programs(command, self.log, environment)
+        self._programs = Programs(command, self.log)
 
     def start(self):
         """Returns what has not begun to work. Otherwise both long blocks run, each with a waiter, and OLD leads."""

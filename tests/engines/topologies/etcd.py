@@ -97,12 +97,5 @@ TOPOLOGIES = (
     Topology("etcd-listed", members(listed), FAILOVERS + SLOW, ALL, ttl_s=5.0),
     Topology("etcd-one-address", members(one_address), FAILOVERS, ALL, ttl_s=5.0),
     Topology("etcd-listed-firewall", members(listed, same_url=True), FORGETTING, ALL, ttl_s=5.0),
-    Topology(
-        "etcd-one-address-balancer",
-        members(one_address, same_url=True),
-        FORGETTING,
-        ALL,
-        fails_on_0_3_0=("forget-all",),
-        ttl_s=5.0,
-    ),
+    Topology("etcd-one-address-balancer", members(one_address, same_url=True), FORGETTING, ALL, ttl_s=5.0),
 )

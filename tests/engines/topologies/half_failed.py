@@ -22,7 +22,7 @@ WAITERS = ("second", "third")
 
 
 def callers(run):
-    return closing(Programs((caller.__name__, run.servers.new_url), run.standing.log, run.environment))
+    return closing(Programs((caller.__name__, run.servers.new_url), run.standing.log))
 
 
 def expect_soon(run, condition, problem):

@@ -117,12 +117,5 @@ ALL = frozenset({"fenced", "survives_partition", "survives_failover"})
 TOPOLOGIES = (
     Topology("kubernetes-shared-etcd", control_plane(SharedEtcd), TAKEOVER + SLOW, ALL, ttl_s=5.0),
     Topology("kubernetes-stacked-etcd", control_plane(StackedEtcd), TAKEOVER + LOST_WRITES, ALL, ttl_s=5.0),
-    Topology(
-        "kubernetes-balancer",
-        control_plane(SharedEtcd, same_url=True),
-        FORGETTING,
-        ALL,
-        fails_on_0_3_0=("forget-all",),
-        ttl_s=5.0,
-    ),
+    Topology("kubernetes-balancer", control_plane(SharedEtcd, same_url=True), FORGETTING, ALL, ttl_s=5.0),
 )

@@ -66,8 +66,8 @@ def on_a_small_disk(directory):
 
 DECLARED = frozenset({"fenced", "survives_partition"})
 TOPOLOGIES = (
-    Topology("local-plain", plain, WRITES_HANG, DECLARED, fails_on_0_6_0=WRITES_HANG),
+    Topology("local-plain", plain, WRITES_HANG, DECLARED),
     # As between containers, only expiry frees a dead holder's lock.
     Topology("local-expiry-only", partial(plain, options="?detect_death=no"), WRITES_HANG, DECLARED),
-    Topology("local-small-disk", on_a_small_disk, WRITES_REJECTED, DECLARED, fails_on_0_6_0=WRITES_REJECTED),
+    Topology("local-small-disk", on_a_small_disk, WRITES_REJECTED, DECLARED),
 )

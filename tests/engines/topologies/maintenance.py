@@ -14,7 +14,6 @@ from tests.engines.topologies.topology import (
     DROPPED,
     EMPTIED,
     NEW_IDENTITY,
-    PLANNED,
     SWITCHOVER,
     Topology,
 )
@@ -223,7 +222,7 @@ def maintained(name, kind, scenarios, declares, **expected):
 
 def on_mysql(name, scenarios, declares=SINGLE, **settings):
     kind = partial(MysqlDatabase, **settings)
-    return maintained(name, kind, scenarios, declares, also_exclusive=scenarios, fails_on_0_4_0=scenarios)
+    return maintained(name, kind, scenarios, declares, also_exclusive=scenarios)
 
 
 LOSSLESS, LOSSES = SWITCHOVER + NEW_IDENTITY, CRASH + EMPTIED
@@ -237,7 +236,6 @@ TOPOLOGIES = (
         LOSSLESS + LOSSES + DROPPED,
         SINGLE,
         needs_command=LOSSES + DROPPED[:1],
-        fails_on_0_5_0=PLANNED,
     ),
     maintained("redis-maintained", RedisDatabase, LOSSLESS + LOSSES, frozenset(), also_exclusive=LOSSES),
     maintained("etcd-maintained-three", partial(Members, scheme="etcd", count=3), SWITCHOVER, ALL),

@@ -119,14 +119,7 @@ def moving(_, *, pooled=False):
 
 SINGLE = frozenset({"fenced", "survives_partition"})
 TOPOLOGIES = (
-    Topology(
-        "postgresql-single",
-        moving,
-        RETIREMENT + FORGETTING + SLOW,
-        SINGLE,
-        fails_on_0_3_0=RETIREMENT,
-        fails_on_0_5_0=SLOW,
-    ),
+    Topology("postgresql-single", moving, RETIREMENT + FORGETTING + SLOW, SINGLE),
     Topology("postgresql-pgbouncer", partial(moving, pooled=True), RETIREMENT + FORGETTING + SLOW, SINGLE),
     Topology(
         "postgresql-synchronous",
@@ -145,7 +138,6 @@ TOPOLOGIES = (
         partial(with_standbys, f"FIRST 1 ({STANDBY}, {OTHER})", "?standby=synchronous"),
         TAKEOVER + LOST_WRITES,
         frozenset({"fenced", "survives_failover"}),
-        fails_on_0_3_0=TAKEOVER,
     ),
     Topology(
         "postgresql-one-of-two-stopped",
@@ -165,6 +157,5 @@ TOPOLOGIES = (
         TAKEOVER + LOST_WRITES,
         frozenset({"fenced"}),
         also_exclusive=LOST_WRITES,
-        fails_on_0_3_0=("lost-write",),
     ),
 )

@@ -1,6 +1,5 @@
 """Processes that wait for a line on standard input before each stage, and print their states."""
 
-import os
 import signal
 import subprocess
 import sys
@@ -14,15 +13,16 @@ from tests.lines import complete_lines
 class Programs:
     """`command` is a module and its first arguments."""
 
-    def __init__(self, command, log, environment):
-        self._command, self._log, self._environment = command, log, os.environ | (environment or {})
+    def __init__(self, command, log):
+        self._command = command
+        self._log = log
         self._processes = {}
 
     def start(self, name, *arguments):
         with self._log.open("ab") as log, self._log.with_name(name).open("wb") as states:
             self._processes[name] = subprocess.Popen(
                 [sys.executable, "-u", "-m", *self._command, *arguments],
-                cwd=ROOT, stdin=subprocess.PIPE, stdout=states, stderr=log, env=self._environment, bufsize=0,
+                cwd=ROOT, stdin=subprocess.PIPE, stdout=states, stderr=log, bufsize=0,
             )  # fmt: skip
 
     def proceed(self, name):

@@ -163,7 +163,6 @@ TOPOLOGIES = (
         EVERY_SCENARIO + SLOW,
         FENCED,
         also_exclusive=RETIREMENT + LOST_WRITES,
-        fails_on_0_3_0=LOST_WRITES,
         ttl_s=TTL_S,
     ),
     Topology(
@@ -179,7 +178,6 @@ TOPOLOGIES = (
         TAKEOVER + RETIREMENT + LOST_WRITES,
         FENCED,
         also_exclusive=RETIREMENT + LOST_WRITES,
-        fails_on_0_3_0=LOST_WRITES,
         ttl_s=TTL_S,
     ),
     Topology(
@@ -196,7 +194,6 @@ TOPOLOGIES = (
         TAKEOVER + LOST_WRITES + FORGETTING,
         FENCED,
         also_exclusive=LOST_WRITES,
-        fails_on_0_3_0=LOST_WRITES,
         ttl_s=TTL_S,
     ),
 )

@@ -141,16 +141,8 @@ def recovering(_):
         yield Recovering(server)
 
 
-def restarting(name, start, declares, fails_on_0_4_0=(), also=(), **expected):
-    return Topology(
-        name,
-        start,
-        RESTART + TIME_LIMIT + also,
-        declares,
-        fails_on_0_4_0=fails_on_0_4_0,
-        ttl_s=DEFAULT_TTL_S,
-        **expected,
-    )
+def restarting(name, start, declares, also=(), **expected):
+    return Topology(name, start, RESTART + TIME_LIMIT + also, declares, ttl_s=DEFAULT_TTL_S, **expected)
 
 
 SINGLE = frozenset({"fenced", "survives_partition"})
@@ -158,42 +150,14 @@ ALL = SINGLE | {"survives_failover"}
 WRITE_OUTAGES = WRITES_REJECTED + WRITES_HANG
 HALF_FAILED = WRITE_OUTAGES + SLEEPING
 TOPOLOGIES = (
-    restarting(
-        "redis-plain",
-        plain_redis,
-        frozenset(),
-        RESTART,
-        also=WRITE_OUTAGES,
-        known_limits=SLEEPING,
-        fails_on_0_6_0=WRITE_OUTAGES,
-    ),
+    restarting("redis-plain", plain_redis, frozenset(), also=WRITE_OUTAGES, known_limits=SLEEPING),
     Topology(
-        "redis-permissions",
-        redis_with_revoked_writes,
-        WRITES_REJECTED,
-        frozenset(),
-        ttl_s=DEFAULT_TTL_S,
-        fails_on_0_6_0=WRITES_REJECTED,
+        "redis-permissions", redis_with_revoked_writes, WRITES_REJECTED, frozenset(), ttl_s=DEFAULT_TTL_S
     ),
-    restarting(
-        "mysql-plain",
-        plain_mysql,
-        SINGLE,
-        RESTART,
-        also=HALF_FAILED,
-        fails_on_0_5_0=TIME_LIMIT,
-        fails_on_0_6_0=SLEEPING,
-    ),
+    restarting("mysql-plain", plain_mysql, SINGLE, also=HALF_FAILED),
     Topology("mysql-mariadb-plain", plain_mariadb, WRITES_HANG, SINGLE, ttl_s=DEFAULT_TTL_S),
-    restarting(
-        "postgresql-plain",
-        plain_postgres,
-        SINGLE,
-        also=HALF_FAILED,
-        fails_on_0_5_0=RESTART,
-        fails_on_0_6_0=SLEEPING,
-    ),
-    restarting("postgresql-crash-recovery", recovering, SINGLE, fails_on_0_5_0=RESTART),
+    restarting("postgresql-plain", plain_postgres, SINGLE, also=HALF_FAILED),
+    restarting("postgresql-crash-recovery", recovering, SINGLE),
     restarting(
         "etcd-plain",
         partial(one_member, "etcd"),
@@ -214,15 +178,8 @@ TOPOLOGIES = (
     Topology(
         "zookeeper-all-disks", partial(three_members, "zookeeper"), WRITES_HANG, ALL, ttl_s=DEFAULT_TTL_S
     ),
-    restarting("kubernetes-api-server", control_plane, ALL, RESTART, also=SLEEPING),
-    restarting(
-        "kubernetes-store",
-        partial(control_plane, only_etcd=True),
-        ALL,
-        RESTART,
-        also=WRITE_OUTAGES,
-        fails_on_0_6_0=WRITES_REJECTED,
-    ),
+    restarting("kubernetes-api-server", control_plane, ALL, also=SLEEPING),
+    restarting("kubernetes-store", partial(control_plane, only_etcd=True), ALL, also=WRITE_OUTAGES),
     restarting("cluster-all-voters", voters, ALL, also=WRITES_HANG + SLEEPING),
     restarting("cluster-followers", partial(voters, only_followers=True), ALL),
 )

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import math
-import os
 import re
 import shlex
 import subprocess
@@ -61,7 +60,7 @@ class ScenarioFailed(AssertionError):
 class Run:
     """One scenario on one topology."""
 
-    def __init__(self, topology, servers, standing, application, environment):
+    def __init__(self, topology, servers, standing, application):
         self.topology = topology
         self.servers = servers
         self.standing = standing
@@ -70,7 +69,6 @@ class Run:
         standing.log.touch()
         self.declared = set()
         self.keeps_long_blocks = False  # whether their terms must last too
-        self.environment = environment
         self.application = application
         self.calm_since = time.monotonic()  # the end of the latest fault
 
@@ -96,7 +94,7 @@ class Run:
 
     def connect(self, name):
         url = self.servers.old_url if name == OLD else self.servers.new_url
-        self.standing.start(name, url, environment=self.environment)
+        self.standing.start(name, url)
         ready = self.standing.history.with_name(f"{name}.ready")
         self.standing.until(
             lambda: ready.exists() and ready.read_text().endswith("\n"), f"{name} didn't connect"
@@ -146,9 +144,11 @@ class Run:
         try:
             done = subprocess.run(
                 [sys.executable, "-m", "incumbent", *words],
-                env=os.environ | (self.environment or {}), capture_output=True, text=True, check=False,
+                capture_output=True,
+                text=True,
+                check=False,
                 timeout=self.bound_s,
-            )  # fmt: skip
+            )
         except subprocess.TimeoutExpired as error:
             raise ScenarioFailed(f"`{words[0]}` did no work within the bound: {error.stderr}") from None
         self.expect(done.returncode == 0, f"`{words[0]}` did no work: {done.stderr}")
@@ -284,7 +284,7 @@ def forgetting(run, *, rounds):
 
 def restart(run):
     """The server is down for three TTLs while blocks run. Their holder is the last to reconnect, and another one dies."""
-    with closing(Programs((BLOCKS, run.servers.new_url), run.standing.log, run.environment)) as blocks:
+    with closing(Programs((BLOCKS, run.servers.new_url), run.standing.log)) as blocks:
 
         def expect(name, *outcomes):
             run.standing.until(lambda: blocks.state(name) in outcomes, f"{name} is not {outcomes}")
@@ -321,7 +321,7 @@ def restart(run):
 
 def time_limit(run):
     """Every caller is killed with its guardian after 3 s. They get a dead holder's lock, and not a live holder's."""
-    with closing(Programs((BLOCKS, run.servers.new_url), run.standing.log, run.environment)) as blocks:
+    with closing(Programs((BLOCKS, run.servers.new_url), run.standing.log)) as blocks:
 
         def enters(name, lock):
             blocks.start(name, "hold", lock)
@@ -465,22 +465,22 @@ SCENARIOS = {
 
 
 @contextmanager
-def _running(topology, directory, long_ttl_s, environment):
+def _running(topology, directory, long_ttl_s):
     (directory / "servers").mkdir()
     with (
         topology.start(directory / "servers") as servers,
         candidates(directory, topology.ttl_s, PROGRAM) as standing,
-        closing(Deployment(directory, servers, long_ttl_s, environment)) as application,
+        closing(Deployment(directory, servers, long_ttl_s)) as application,
     ):
-        yield Run(topology, servers, standing, application, environment)
+        yield Run(topology, servers, standing, application)
 
 
-def play(topology, scenario, directory, environment=None, *, with_application=True, on_a_client=False):
-    """Raises ScenarioFailed. `environment` is for the candidates and the application."""
+def play(topology, scenario, directory, *, on_a_client=False):
+    """Raises ScenarioFailed."""
     steps, guarantee = SCENARIOS[scenario]
     long_ttl_s = LONG_TTL_WITH_DELAY_S if scenario in SLOW else LONG_TTL_S
-    with _running(topology, directory, CLIENT if on_a_client else long_ttl_s, environment) as run:
-        if with_application and scenario not in SLEEPING:  # a server in use doesn't sleep
+    with _running(topology, directory, CLIENT if on_a_client else long_ttl_s) as run:
+        if scenario not in SLEEPING:  # a server in use doesn't sleep
             problems = run.application.start()
             run.expect(not problems, f"the application did not start: {problems}")
         steps(run)

@@ -147,17 +147,16 @@ class RedisShard(Servers):
 stack_of = partial(maintained, ttl_s=DEFAULT_TTL_S)
 SYNCHRONOUS = partial(UnderPatroni, synchronous_mode=True)
 TOPOLOGIES = (
-    stack_of("postgresql-patroni", UnderPatroni, PLANNED + STANDBY_STOPPED, SINGLE, fails_on_0_5_0=PLANNED),
-    stack_of("postgresql-patroni-synchronous-plain", SYNCHRONOUS, PLANNED, SINGLE, fails_on_0_5_0=PLANNED),
+    stack_of("postgresql-patroni", UnderPatroni, PLANNED + STANDBY_STOPPED, SINGLE),
+    stack_of("postgresql-patroni-synchronous-plain", SYNCHRONOUS, PLANNED, SINGLE),
     stack_of(
         "postgresql-patroni-synchronous",
         partial(SYNCHRONOUS, options="?standby=synchronous"),
         PLANNED + STANDBY_STOPPED,
         ALL,
-        fails_on_0_5_0=STANDBY_STOPPED,
     ),
-    stack_of("mysql-mariadb-haproxy", MariadbBehindHaproxy, PLANNED, SINGLE, fails_on_0_5_0=PLANNED),
-    stack_of("mysql-mariadb-pair", MariadbPair, LINK_FAILURE, SINGLE, fails_on_0_5_0=LINK_FAILURE),
-    stack_of("redis-sentinel-plain", UnderSentinels, PLANNED, frozenset(), fails_on_0_5_0=PLANNED),
+    stack_of("mysql-mariadb-haproxy", MariadbBehindHaproxy, PLANNED, SINGLE),
+    stack_of("mysql-mariadb-pair", MariadbPair, LINK_FAILURE, SINGLE),
+    stack_of("redis-sentinel-plain", UnderSentinels, PLANNED, frozenset()),
     stack_of("redis-cluster-plain", RedisShard, PLANNED, frozenset()),
 )

@@ -142,10 +142,6 @@ class Topology:
     """Scenarios from which the engine can't recover safely without an operator."""
     known_limits: tuple[str, ...] = ()
     """Further scenarios, which fail because of how the server works. The manual must list them."""
-    fails_on_0_3_0: tuple[str, ...] = ()
-    fails_on_0_4_0: tuple[str, ...] = ()
-    fails_on_0_5_0: tuple[str, ...] = ()
-    fails_on_0_6_0: tuple[str, ...] = ()
     response_s_max: float = math.inf
     """The client takes a slower server for unreachable, whatever the TTL. `guarantees.md` must list this."""
     ttl_s: float = 3.0
