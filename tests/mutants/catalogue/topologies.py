@@ -95,6 +95,14 @@ TOPOLOGIES = (
         "the leader lost its term",
     ),
     mutant(
+        "kubernetes-balancer-forget-all",
+        "a renewal waits on a forgotten connection for a whole TTL",
+        "leadership/core/keepalive",
+        "ResponseTimeout(self._attempt_ns(sent_ns) / NS_PER_S)",
+        "ResponseTimeout(self.session.ttl)",
+        "the leader lost its term",
+    ),
+    mutant(
         "postgresql-single-slow-responses",
         "a long lease has a short one's timeout",
         "engines/postgres/engine",
@@ -141,7 +149,8 @@ TOPOLOGIES = (
         "engines/expiry",
         "return self.outages < OUTAGES_MAX and not self.is_abandoned",
         "return False",
-        ENTERED_AFTER_RESTART,
+        # The waiter can reconnect too late to enter. The application's locks then show the fault.
+        f"{ENTERED_AFTER_RESTART}|{SECOND_HOLDER}",
     ),
     mutant(
         "postgresql-plain-restart",
