@@ -233,7 +233,7 @@ TOPOLOGIES = (
         "engines/records/restores",
         "return view.address in meta.addresses",
         "return False",
-        "`run` did no work",
+        "(?s)`run` did no work.*has a replica or a copy",
     ),
     mutant(
         "mysql-maintained-emptied",
