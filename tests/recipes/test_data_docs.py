@@ -34,9 +34,9 @@ async def test_only_node_of_the_ring_example_owns_the_key(tmp_path):
         raise Reached
 
     (block,) = OVERVIEW["Ring"]
-    async with incumbent.connect(f"local://{tmp_path}/e") as cluster:
+    async with incumbent.Client(tmp_path / "e") as client:
         with pytest.raises(ExceptionGroup) as ended:
-            await run(block, cluster=cluster, asyncio=asyncio, serve=serve)
+            await run(block, client=client, asyncio=asyncio, serve=serve)
     assert [type(error) for error in ended.value.exceptions] == [Reached]
 
 
@@ -107,11 +107,11 @@ async def test_three_nodes_of_the_partitions_example_lead_every_partition(tmp_pa
         with pytest.raises(ExceptionGroup) as ended:
             async with asyncio.TaskGroup() as nodes:
                 for name in "abc":
-                    cluster = await stack.enter_async_context(incumbent.connect(f"local://{tmp_path}/e"))
+                    client = await stack.enter_async_context(incumbent.Client(tmp_path / "e"))
                     example = run(
                         block,
                         ('node="a"', f'node="{name}"'),
-                        cluster=cluster,
+                        client=client,
                         disk_id=f"disk of {name}",
                         start_serving=start_serving,
                     )
@@ -121,8 +121,8 @@ async def test_three_nodes_of_the_partitions_example_lead_every_partition(tmp_pa
 
 async def test_standby_example_responds_to_its_client(tmp_path, capsys):
     here = ("127.0.0.1:7001", f"127.0.0.1:{free_port()}")
-    async with incumbent.connect(f"local://{tmp_path}/e") as cluster:
-        serving = asyncio.create_task(run(REPLICA, here, ('"data"', f'"{tmp_path}/data"'), cluster=cluster))
+    async with incumbent.Client(tmp_path / "e") as client:
+        serving = asyncio.create_task(run(REPLICA, here, ('"data"', f'"{tmp_path}/data"'), client=client))
         await run(CLIENT, here)
         assert capsys.readouterr().out == "(b'5',)\n"
         serving.cancel()

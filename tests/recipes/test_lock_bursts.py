@@ -14,6 +14,7 @@ from incumbent.leadership.support.turns import (
     RELEASE_SHARE,
     Turns,
 )
+from incumbent.leadership.term import Term
 from incumbent.recipes import Lock, Semaphore
 from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend
@@ -189,13 +190,26 @@ def test_releases_and_elections_go_ahead_of_a_burst():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("make", [Lock, lambda cluster, name: Semaphore(cluster, name, 1)])
-def test_a_timeout_of_zero_outlasts_a_burst(make):
+def test_a_caller_that_would_skip_its_work_outlasts_a_burst(make):
     async def story(sim):
         lab = Lab(sim)
         async with lab.connect(Distant(lab, 1).engine) as cluster:
             began = lab.now_s
-            assert all(await asyncio.gather(*start(make(cluster, str(n)).try_hold(0) for n in range(150))))
+            burst = start(make(cluster, str(n))._hold_unless_taken() for n in range(150))
+            assert all(await asyncio.gather(*burst))
             assert lab.now_s - began > 2 * TTL_S
+
+    simulate(story, seed=1)
+
+
+@pytest.mark.slow
+def test_a_timeout_of_zero_raises_in_a_long_burst_instead_of_reporting_a_taken_lock():
+    async def story(sim):
+        lab = Lab(sim)
+        async with lab.connect(Distant(lab, 1).engine) as cluster:
+            burst = start(Lock(cluster, str(n)).try_hold(0) for n in range(150))
+            results = await asyncio.gather(*burst, return_exceptions=True)
+            assert {type(result) for result in results} == {Term, EngineUnavailable}
 
     simulate(story, seed=1)
 
@@ -207,7 +221,10 @@ def test_the_first_semaphores_of_a_burst_do_not_wait_for_the_last(timeout):
         lab = Lab(sim)
         async with lab.connect(Distant(lab, 4).engine) as cluster:
             began = lab.now_s
-            burst = start(Semaphore(cluster, str(n), 1).try_hold(timeout) for n in range(300))
+            semaphores = [Semaphore(cluster, str(n), 1) for n in range(300)]
+            burst = start(
+                each.try_hold(timeout) if timeout else each._hold_unless_taken() for each in semaphores
+            )
             assert await burst[0]
             first_s = lab.now_s - began
             assert all(await asyncio.gather(*burst))

@@ -64,7 +64,7 @@ def test_holders_never_work_at_once_under_operators_threads_and_busy_loops(seeds
 def test_holders_never_work_at_once_while_the_callers_of_clients_hang():
     """P39."""
     seen = Counter()
-    for seed in (19, 104):
+    for seed in (19, 24):
         run = simulation.run_seed(seed)
         assert run.violations == [], f"seed {seed}"
         seen += run.seen

@@ -1,4 +1,4 @@
-"""A `Client` accepts every set of TTLs that 0.6.0 did."""
+"""A `Client` accepts a limited number of TTLs."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from incumbent.recipes.blocking import Membership
 
 
 @pytest.mark.slow
-def test_a_client_with_15_other_ttls_accepts_only_5_seconds_and_its_own(tmp_path):
+def test_a_client_with_15_other_ttls_accepts_only_its_own(tmp_path):
     def take(ttl):
         with client.lock("x", ttl=ttl):
             pass
@@ -16,6 +16,6 @@ def test_a_client_with_15_other_ttls_accepts_only_5_seconds_and_its_own(tmp_path
     with Client(tmp_path) as client:
         for ttl in range(100, 115):
             take(ttl)
-        take(5)
+        take(30)
         with Membership(client, "web").join(), pytest.raises(InvalidInput, match="different TTLs"):
             take(99)

@@ -8,6 +8,8 @@ LIFESPANS = (
     "tests/contrib/test_lifespan_client.py::test_shutdown_finishes_the_running_job_and_starts_no_other"
 )
 DEAD = "tests/engines/test_client_timeouts.py::test_a_dead_holder_"
+NODES = "tests/recipes/test_nodes_on_a_client.py"
+WAYS = "tests/test_ways_to_connect.py"
 LIMITS = "tests/leadership/campaign/test_client_timeouts.py"
 RAISES = f"{DEAD}raises_retry_later_and_is_gone_at_that_time[postgresql]"
 
@@ -18,6 +20,42 @@ def mutant(name, file, text, instead, test):
 
 CLIENTS = (
     mutant("its lease is short", "client", "ttl: Duration = 30.0", "ttl: Duration = 5.0", CLIENT),
+    mutant(
+        "connect has a short lease",
+        "leadership/connect",
+        "ttl: Duration = 30.0",
+        "ttl: Duration = 5.0",
+        WAYS,
+    ),
+    mutant("commands and integrations have a short lease", "durations", "Final = 30.0", "Final = 5.0", WAYS),
+    mutant(
+        "try_hold reports an outage as a taken lock",
+        "recipes/lockable",
+        "raise_on_outage: bool = True",
+        "raise_on_outage: bool = False",
+        "tests/recipes/test_try_hold.py",
+    ),
+    mutant(
+        "its data systems outlive it",
+        "leadership/blocking/connection",
+        "second.close(within_s or DRAIN_S_MAX)",
+        "pass",
+        f"{NODES}::test_a_cache_node_serves_no_key_once_its_client_is_closed",
+    ),
+    mutant(
+        "the end of an event loop interrupts the closing of a node's connection",
+        "leadership/blocking/loop_connection",
+        "if not self._cluster.done() and not",
+        "if not",
+        f"{NODES}::test_the_end_of_the_event_loop_gives_up_the_term",
+    ),
+    mutant(
+        "a stored job is duplicated when its client's TTL changes",
+        "contrib/apscheduler/job_ids",
+        "opener.args[:1] if",
+        "opener.args if",
+        "tests/releases/test_pickles.py::test_stored_job_keeps_its_id_when_its_client_gets_another_ttl_or_class",
+    ),
     mutant(
         "closing releases another task's lock",
         "leadership/blocking/blocking",
