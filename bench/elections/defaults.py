@@ -1,23 +1,21 @@
 """Measures failover with the default settings on every engine, next to the engine's usual recipe.
 
 A sample lasts from right before the leader resigns, is killed or is paused, until the waiting process leads. `defaults`
-passes no option to `connect()` or `election()`; `guarded` adds `fenced=True`. The recipes use the same TTL.
+passes no option but the TTL; `guarded` adds `fenced=True`. The recipes use the same TTL.
 """
 
 from __future__ import annotations
 
-import inspect
 from functools import partial
 from typing import Any, Final
 
 from tests.servers.every import EVERY, on_each
 
-import incumbent
 from bench.elections.engines import GUARDED, RIVALS, killed_ms, resigned_ms
 from bench.support.report import case, parser, show
 
 DEFAULTS: Final = "defaults"
-TTL_S: Final = inspect.signature(incumbent.connect).parameters["ttl"].default
+TTL_S: Final = 5.0  # the default would only lengthen each wait for an expiry
 
 
 def measure(engine: str, url: str, trials: int) -> list[dict[str, Any]]:

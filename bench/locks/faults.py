@@ -29,7 +29,7 @@ from typing import Any, Final
 from bench.support.report import machine, parser, show
 
 LEASE_S: Final = 30
-"""The lease in the README."""
+"""The default TTL."""
 LONG_TIMEOUT_S: Final = 600
 RETRY_S: Final = 0.1
 START_S_MAX: Final = 120
@@ -94,11 +94,11 @@ def hold_advisory(url: str, name: str, report: Report) -> None:
 
 
 LOCKS: Final[Mapping[str, tuple[str, Callable[[str, str, Report], None]]]] = {
-    "Redis, default TTL": ("redis", hold_ours),
+    "Redis, ttl=5": ("redis", partial(hold_ours, ttl=5)),
     f"Redis, ttl={LEASE_S}": ("redis", partial(hold_ours, ttl=LEASE_S)),
     f"redis-py, timeout={LEASE_S}": ("redis", partial(hold_redis_py, timeout=LEASE_S)),
     f"redis-py, timeout={LONG_TIMEOUT_S}": ("redis", partial(hold_redis_py, timeout=LONG_TIMEOUT_S)),
-    "PostgreSQL, default TTL": ("postgresql", hold_ours),
+    "PostgreSQL, ttl=5": ("postgresql", partial(hold_ours, ttl=5)),
     f"PostgreSQL, ttl={LEASE_S}": ("postgresql", partial(hold_ours, ttl=LEASE_S)),
     "advisory lock": ("postgresql", hold_advisory),
 }

@@ -37,14 +37,14 @@ OURS: Final = {
 import asyncio, incumbent
 from incumbent.recipes import Lock
 async def main():
-    async with incumbent.connect(url) as cluster, Lock(cluster, "first").hold():
+    async with incumbent.connect(url, ttl=5) as cluster, Lock(cluster, "first").hold():
         pass
 asyncio.run(main())
 """,
     "blocking": """
 import incumbent.blocking
 from incumbent.recipes.blocking import Lock
-with incumbent.blocking.connect(url) as cluster, Lock(cluster, "first").hold():
+with incumbent.blocking.connect(url, ttl=5) as cluster, Lock(cluster, "first").hold():
     pass
 """,
 }

@@ -95,7 +95,7 @@ def count_rows(database: Any, tables: str) -> int:
 
 async def stored(engine: str, url: str, names: int, *, semaphores: bool) -> list[dict[str, Any]]:
     rows = list[dict[str, Any]]()
-    async with incumbent.connect(url, guardian=False) as cluster:
+    async with incumbent.connect(url, ttl=5, guardian=False) as cluster:
         assert isinstance(cluster.engine, ListingEngine)
         await asyncio.to_thread(
             count_records, engine, url

@@ -84,7 +84,7 @@ async def idle(server: Mysql, elections: int, seconds: float) -> dict[str, Any]:
         for name in names:
             await holder.join(session, name, name, b"")
     with server.connect() as connection, connection.cursor() as cursor:
-        async with incumbent.connect(server.url()) as cluster, asyncio.TaskGroup() as group:
+        async with incumbent.connect(server.url(), ttl=5) as cluster, asyncio.TaskGroup() as group:
             tasks = [group.create_task(wait(name)) for name in names]
             await asyncio.sleep(SETTLE_S)
             before = statements()

@@ -35,5 +35,5 @@ def test_ours_and_the_recipe_stand_side_by_side() -> None:
 @pytest.mark.slow
 def test_a_paused_leader_is_replaced_only_after_its_ttl(tmp_path: Path) -> None:
     with EVERY["local"](tmp_path) as url:
-        (paused_ms,) = engines.killed_ms(defaults.DEFAULTS, url, 1, pause=True)
+        (paused_ms,) = engines.killed_ms(defaults.DEFAULTS, url, 1, defaults.TTL_S, pause=True)
     assert paused_ms > 1e3 * defaults.TTL_S / 2

@@ -51,7 +51,7 @@ async def rates(engine: str, url: str, paced: int, burst: int, delay_s: float) -
     )
     async with (
         delayed(url, delay_s) as far,
-        incumbent.connect(far, guardian=False) as cluster,
+        incumbent.connect(far, ttl=5, guardian=False) as cluster,
         cluster.election("unrelated").campaign(),  # losing it ends the benchmark with LeadershipLost
     ):
         for name, numbers, at_once in parts:

@@ -368,7 +368,7 @@ async def main(recipe: str, url: str, ttl_s: float, election: str) -> None:
             cluster = await stack.enter_async_context(incumbent.connect(url, ttl=ttl_s, guardian=False))
             contender = OurLock(Lock(cluster, election, fenced=True))
         elif recipe == "defaults":
-            cluster = await stack.enter_async_context(incumbent.connect(url))
+            cluster = await stack.enter_async_context(incumbent.connect(url, ttl=ttl_s))
             contender = Ours(cluster.election(election))
         else:
             contender = await ours(url, ttl_s, election, stack, guardian=recipe == "guarded")
