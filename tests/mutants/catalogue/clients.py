@@ -54,7 +54,7 @@ CLIENTS = (
         "contrib/apscheduler/job_ids",
         "opener.args[:1] if",
         "opener.args if",
-        "tests/releases/test_pickles.py::test_stored_job_keeps_its_id_when_its_client_gets_another_ttl_or_class",
+        "tests/releases/test_pickles.py::test_stored_job_keeps_its_id_when_its_program_drops_the_ttl",
     ),
     mutant(
         "closing releases another task's lock",
