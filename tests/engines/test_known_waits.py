@@ -1,4 +1,4 @@
-"""A job that starts while an engine waits for earlier leases runs when that wait is over, whatever its timeout."""
+"""A job that starts while an engine waits for earlier leases runs when that wait is over. One with a timeout is told when."""
 
 import subprocess
 import sys
@@ -13,6 +13,7 @@ from redis import Redis
 import incumbent.blocking
 from incumbent.contrib.apscheduler import BackgroundScheduler
 from incumbent.recipes import Lock, Semaphore, locked
+from tests.engines.retrying import enters
 from tests.servers.mysql import mysql
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
@@ -20,17 +21,12 @@ from tests.servers.redis import redis
 pytestmark = [pytest.mark.slow, pytest.mark.linux, pytest.mark.timeout(180)]
 
 
-def enters(hold):
-    with hold as value:
-        return value is not None
-
-
 JOBS = {
     "skip": lambda cluster, name: locked(cluster, name, if_taken="skip")(lambda: True)(),
-    "timeout": lambda cluster, name: enters(Lock(cluster, name).try_hold(4)),
-    "campaign": lambda cluster, name: enters(cluster.election(name).try_campaign(0)),
-    "slot": lambda cluster, name: enters(Semaphore(cluster, name, 2).try_hold(0)),
-    "slot-timeout": lambda cluster, name: enters(Semaphore(cluster, name, 2).try_hold(4)),
+    "timeout": lambda cluster, name: enters(lambda: Lock(cluster, name).try_hold(4)),
+    "campaign": lambda cluster, name: enters(lambda: cluster.election(name).try_campaign(0)),
+    "slot": lambda cluster, name: enters(lambda: Semaphore(cluster, name, 2).try_hold(0)),
+    "slot-timeout": lambda cluster, name: enters(lambda: Semaphore(cluster, name, 2).try_hold(4)),
 }
 COMMANDS = {"no-wait": "--wait=0", "short-wait": "--wait=8", "cron": "--once-per=1d"}
 LEAVES_A_SESSION = """
@@ -99,7 +95,7 @@ def test_jobs_of_a_connected_process_run_after_redis_has_lost_its_data(tmp_path)
     with (
         redis(tmp_path) as server,
         closing(Redis.from_url(server.url())) as client,
-        incumbent.blocking.connect(server.url(), guardian=False) as cluster,
+        incumbent.blocking.connect(server.url(), ttl=5, guardian=False) as cluster,
         ThreadPoolExecutor(len(JOBS)) as pool,
     ):
         assert JOBS["skip"](cluster, "before")

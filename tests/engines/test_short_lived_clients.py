@@ -18,6 +18,7 @@ from incumbent.recipes.lock import Lock
 from incumbent.recipes.membership import Membership
 from incumbent.recipes.semaphore import Semaphore
 from tests.engines.leading import opened
+from tests.engines.retrying import enters_async
 from tests.releases.trees import PREVIOUS, released_env
 from tests.servers.every import EVERY
 from tests.servers.postgres import postgres
@@ -66,12 +67,10 @@ async def finds_free(url, name):
     """For each kind of short-lived client, whether it finds that nobody holds what it asks for."""
 
     async def lock(cluster):
-        async with Lock(cluster, name).try_hold(SHORT_S) as term:
-            return term is not None
+        return await enters_async(lambda: Lock(cluster, name).try_hold(SHORT_S))
 
     async def semaphore(cluster):
-        async with Semaphore(cluster, name, 1).try_hold(SHORT_S) as slot:
-            return slot is not None
+        return await enters_async(lambda: Semaphore(cluster, name, 1).try_hold(SHORT_S))
 
     async def members(cluster):
         return await Membership(cluster, name).members() == ()
@@ -204,7 +203,7 @@ def test_a_wait_reports_the_error_of_a_stopped_server(engine, tmp_path, caplog):
     async def wait(url, stop):
         async with incumbent.connect(url, ttl=20, guardian=False) as cluster:
             await asyncio.to_thread(stop)
-            async with Lock(cluster, "x").try_hold(1.5) as term:
+            async with Lock(cluster, "x").try_hold(1.5, raise_on_outage=False) as term:
                 assert term is None
             return cluster.last_error
 
@@ -219,7 +218,7 @@ async def test_a_wait_reports_a_locked_local_database(tmp_path, caplog):
     async with incumbent.connect(f"local://{tmp_path}/x?busy_timeout=0.2", ttl=20) as cluster:
         with closing(sqlite3.connect(tmp_path / "x" / "incumbent.db", isolation_level=None)) as other:
             other.execute("BEGIN IMMEDIATE")
-            async with Lock(cluster, "x").try_hold(2) as term:
+            async with Lock(cluster, "x").try_hold(2, raise_on_outage=False) as term:
                 assert term is None
             assert "was locked by another process" in str(cluster.last_error)
     assert "lock/x: stopped waiting for the engine; last error: " in caplog.text

@@ -9,6 +9,7 @@ from incumbent.engines.api import Claimed, Waiting
 from incumbent.errors import IncarnationChanged, SessionGone
 from incumbent.recipes import Lock
 from tests.engines.leading import lead, opened
+from tests.engines.retrying import enters_async
 from tests.servers.redis import REPLICA, redis
 
 pytestmark = pytest.mark.slow
@@ -80,8 +81,8 @@ async def test_each_revived_session_gets_its_own_ttl_and_may_be_dead_until_it_re
 async def test_the_first_job_after_a_restart_gets_the_lock_of_a_dead_holder(server, engine, url):
     await lead(engine, "lock/job", ttl=3)
     await restart(server)
-    async with incumbent.connect(url, guardian=False) as cluster, Lock(cluster, "job").try_hold(0) as term:
-        assert term is not None
+    async with incumbent.connect(url, guardian=False) as cluster:
+        assert await enters_async(lambda: Lock(cluster, "job").try_hold(0))
 
 
 async def test_a_session_that_was_about_to_expire_gets_a_whole_ttl(server, engine):

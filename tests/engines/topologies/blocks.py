@@ -1,8 +1,9 @@
-"""Processes that take blocking locks with the default settings, and whose blocks ignore the loss of a term.
+"""Processes that take blocking locks with a short TTL, and whose blocks ignore the loss of a term.
 
     python -m tests.engines.topologies.blocks URL hold|try LOCK...
 
 One line on standard input makes the process connect, and a second one ends its block. It prints its states.
+With `try`, it skips a lock that is taken, as `locked(if_taken="skip")` does.
 """
 
 import logging
@@ -11,14 +12,18 @@ from contextlib import ExitStack, suppress
 
 import incumbent
 from incumbent.recipes import Lock
+from tests.engines.topologies.application import SHORT_TTL_S
 
 
 def main(url, how, *names):
     input()
-    with incumbent.blocking.connect(url) as cluster, suppress(incumbent.LeadershipLost), ExitStack() as stack:
+    cluster = incumbent.blocking.connect(url, ttl=SHORT_TTL_S)
+    with cluster, suppress(incumbent.LeadershipLost), ExitStack() as stack:
         print("connected")
         locks = [Lock(cluster, name) for name in names]
-        terms = [stack.enter_context(lock.hold() if how == "hold" else lock.try_hold(0)) for lock in locks]
+        terms = [
+            stack.enter_context(lock.hold() if how == "hold" else lock._hold_unless_taken()) for lock in locks
+        ]
         print("skipped" if None in terms else "inside")
         input()
 

@@ -3,6 +3,7 @@
 from contextlib import contextmanager, suppress
 from functools import partial
 
+from tests.engines.topologies.application import SHORT_TTL_S
 from tests.engines.topologies.topology import (
     RESTART,
     SLEEPING,
@@ -21,7 +22,6 @@ from tests.servers.redis import redis
 from tests.servers.zookeeper import LONG_SESSIONS, zookeeper
 from tests.voter.processes import processes, until
 
-DEFAULT_TTL_S = 5.0
 VOTERS = "abc"
 ENSEMBLES = {"etcd": etcd, "zookeeper": lambda directory, count: zookeeper(directory, count, LONG_SESSIONS)}
 
@@ -142,7 +142,7 @@ def recovering(_):
 
 
 def restarting(name, start, declares, also=(), **expected):
-    return Topology(name, start, RESTART + TIME_LIMIT + also, declares, ttl_s=DEFAULT_TTL_S, **expected)
+    return Topology(name, start, RESTART + TIME_LIMIT + also, declares, ttl_s=SHORT_TTL_S, **expected)
 
 
 SINGLE = frozenset({"fenced", "survives_partition"})
@@ -151,11 +151,9 @@ WRITE_OUTAGES = WRITES_REJECTED + WRITES_HANG
 HALF_FAILED = WRITE_OUTAGES + SLEEPING
 TOPOLOGIES = (
     restarting("redis-plain", plain_redis, frozenset(), also=WRITE_OUTAGES, known_limits=SLEEPING),
-    Topology(
-        "redis-permissions", redis_with_revoked_writes, WRITES_REJECTED, frozenset(), ttl_s=DEFAULT_TTL_S
-    ),
+    Topology("redis-permissions", redis_with_revoked_writes, WRITES_REJECTED, frozenset(), ttl_s=SHORT_TTL_S),
     restarting("mysql-plain", plain_mysql, SINGLE, also=HALF_FAILED),
-    Topology("mysql-mariadb-plain", plain_mariadb, WRITES_HANG, SINGLE, ttl_s=DEFAULT_TTL_S),
+    Topology("mysql-mariadb-plain", plain_mariadb, WRITES_HANG, SINGLE, ttl_s=SHORT_TTL_S),
     restarting("postgresql-plain", plain_postgres, SINGLE, also=HALF_FAILED),
     restarting("postgresql-crash-recovery", recovering, SINGLE),
     restarting(
@@ -170,14 +168,12 @@ TOPOLOGIES = (
         partial(three_members, "etcd", stalls_only_leader=True),
         WRITES_HANG,
         ALL,
-        ttl_s=DEFAULT_TTL_S,
+        ttl_s=SHORT_TTL_S,
     ),
     restarting(
         "zookeeper-plain", partial(one_member, "zookeeper"), ALL, also=SLEEPING, known_limits=WRITES_HANG
     ),
-    Topology(
-        "zookeeper-all-disks", partial(three_members, "zookeeper"), WRITES_HANG, ALL, ttl_s=DEFAULT_TTL_S
-    ),
+    Topology("zookeeper-all-disks", partial(three_members, "zookeeper"), WRITES_HANG, ALL, ttl_s=SHORT_TTL_S),
     restarting("kubernetes-api-server", control_plane, ALL, also=SLEEPING),
     restarting("kubernetes-store", partial(control_plane, only_etcd=True), ALL, also=WRITE_OUTAGES),
     restarting("cluster-all-voters", voters, ALL, also=WRITES_HANG + SLEEPING),

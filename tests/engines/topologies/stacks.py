@@ -4,11 +4,12 @@ import asyncio
 from functools import partial
 
 from incumbent.engines import registry
+from tests.engines.topologies.application import SHORT_TTL_S
 from tests.engines.topologies.balancer import balancer
 from tests.engines.topologies.deployment import own_url
 from tests.engines.topologies.maintenance import maintained
 from tests.engines.topologies.redis import NO_SYNC_DELAY, until_following
-from tests.engines.topologies.restarts import ALL, DEFAULT_TTL_S, SINGLE
+from tests.engines.topologies.restarts import ALL, SINGLE
 from tests.engines.topologies.topology import LINK_FAILURE, PLANNED, STANDBY_STOPPED, Servers
 from tests.net.ports import free_addresses
 from tests.servers import sentinels
@@ -144,7 +145,7 @@ class RedisShard(Servers):
         until_following([(node, PRIMARY) for node in self.cluster.nodes.values()])
 
 
-stack_of = partial(maintained, ttl_s=DEFAULT_TTL_S)
+stack_of = partial(maintained, ttl_s=SHORT_TTL_S)
 SYNCHRONOUS = partial(UnderPatroni, synchronous_mode=True)
 TOPOLOGIES = (
     stack_of("postgresql-patroni", UnderPatroni, PLANNED + STANDBY_STOPPED, SINGLE),
