@@ -25,14 +25,16 @@ from incumbent.recipes import Lock
 cluster = incumbent.blocking.connect(os.environ["INCUMBENT_URL"])
 def app(environ, start):
     try:
-        with Lock(cluster, environ["PATH_INFO"], ttl=30).hold(timeout=2):
+        with Lock(cluster, environ["PATH_INFO"]).hold(timeout=2):
             body = b"held"
     except incumbent.LockTaken:
         body = b"taken"
+    except incumbent.RetryLater as error:
+        body = b"%f" % error.retry_after
     start("200 OK", [])
     return [body]
 if __name__ == "__main__":
-    with Lock(cluster, "/order-17", ttl=30):
+    with Lock(cluster, "/order-17"):
         print(flush=True)
         time.sleep(600)
 """
@@ -73,7 +75,7 @@ def container(command, **options):
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("environment", ["postgresql", "mysql", "kubernetes"], indirect=True)
 @pytest.mark.parametrize("is_active", [False, True], ids=["idle", "active"])
-def test_under_gunicorn_a_dead_container_costs_one_ttl_or_nothing(environment, tmp_path, is_active):
+def test_under_gunicorn_a_dead_container_costs_one_ttl_or_less(environment, tmp_path, is_active):
     (tmp_path / "shop.py").write_text(SHOP)
     options = {"env": environment, "cwd": tmp_path}
     with socket.create_server(("127.0.0.1", 0)) as port:
@@ -95,9 +97,12 @@ def test_under_gunicorn_a_dead_container_costs_one_ttl_or_nothing(environment, t
             while time.monotonic() < overdue_s:
                 assert not is_active or get("order-1") == "held"
                 time.sleep(0.5)
-            responses = [get("order-17") for _ in range(2)]
-    assert responses[1] == "held"
-    assert responses[0] in (["held"] if is_active else ["held", "failed"])
+            response = get("order-17")
+            if response != "held":
+                assert float(response) <= (EXPIRY_S * 2 / 3 if is_active else EXPIRY_S)
+                time.sleep(float(response))
+                response = get("order-17")
+    assert response == "held"
 
 
 @contextmanager

@@ -16,7 +16,7 @@ from tests.servers.kubernetes import kubernetes
 from tests.servers.mysql import mysql
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
-from tests.servers.zookeeper import zookeeper
+from tests.servers.zookeeper import LONG_SESSIONS, zookeeper
 
 
 @contextmanager
@@ -44,7 +44,7 @@ def _etcd(directory: Path) -> Iterator[str]:
 
 @contextmanager
 def _zookeeper(directory: Path) -> Iterator[str]:
-    with zookeeper(directory) as server:
+    with zookeeper(directory, 3, LONG_SESSIONS) as server:
         yield f"zookeeper://{server.hosts}"
 
 
