@@ -16,6 +16,7 @@ FOLDERS = ("contrib", "engines", "guardian", "leadership", "loops", "net", "reci
 EVERYTHING = ("-m", "not timing and not long", *(f"tests/{each}" for each in FOLDERS))
 SAMPLE = (
     "tests/engines/test_contended_locks.py::test_none_means_that_another_caller_got_it",  # on every engine
+    "tests/leadership/hosts/test_awaited_threads.py",
     "tests/leadership/test_verbs_on_engines.py",
     "tests/loops",
     "tests/net/test_dialing.py",

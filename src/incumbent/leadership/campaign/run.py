@@ -12,9 +12,11 @@ from incumbent.leadership.campaign.shutdown import StoppableRun
 from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, WorkFinished
 from incumbent.leadership.campaign.work_campaign import WorkCampaign
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.hosts.awaited_threads import AwaitedThreads
 from incumbent.leadership.hosts.options import SupervisionOptions
 from incumbent.leadership.reasons import RELEASED, YIELDED, Reason
 from incumbent.leadership.support.environment import log
+from incumbent.leadership.term import body_of
 from incumbent.system import callbacks
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task
@@ -70,9 +72,10 @@ async def _campaigns(
                 # Inside the term, so that a standby which does not end cannot outlast the lease (P25).
                 await waiting.stop()
                 stoppable.set_term(term)
-                result = await leader_work.lead(
-                    term, campaign, ttl=campaign.ttl, supervision=supervision, exits=exits
-                )
+                with AwaitedThreads(body_of(term).workers):
+                    result = await leader_work.lead(
+                        term, campaign, ttl=campaign.ttl, supervision=supervision, exits=exits
+                    )
                 # Work that did not hear of the loss did not stop because of it: it is finished, and is not started again.
                 finished = not campaign.body_was_told
                 return cast(T, result)

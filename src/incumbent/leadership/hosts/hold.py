@@ -33,6 +33,7 @@ from typing import Any, Final, Generic, NamedTuple, Self, TypeVar, cast
 from incumbent.errors import Unsupported
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts import misuse
+from incumbent.leadership.hosts.awaited_threads import AwaitedThreads
 from incumbent.leadership.hosts.block import Block, ClosingGenerator, HoldingBlock, holding_blocks
 from incumbent.leadership.hosts.body import Body, BodyDied, body_in
 from incumbent.leadership.hosts.entered_holds import Key, remember, running_holds
@@ -86,6 +87,7 @@ class Hold(Generic[T_co]):
     # count, because a pool's thread can enter a block in a generator and then serve somebody else.
     _task: asyncio.Task[Any] | None = None
     _call: FrameType | None = None
+    _threads: AwaitedThreads | None = None  # if its block is on an event loop
 
     def __init__(self, request: HoldRequest) -> None:
         self._request = request
@@ -142,8 +144,12 @@ class Hold(Generic[T_co]):
         self._call = call
         self._state = HoldState.HOLDING
         remember(key, self)
+        if self._task is not None and (body := body_in(value)) is not None:
+            self._threads = AwaitedThreads(body.workers).__enter__()
 
     def _set_left(self) -> None:
+        if self._threads is not None:
+            self._threads.__exit__()
         self._block.has_left = True
         self._state = HoldState.LEFT
         # These would keep the application's objects alive.

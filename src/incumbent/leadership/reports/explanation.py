@@ -262,15 +262,19 @@ def _why_nobody(
     if first.info is not None and first.ended:
         ago_ms = max(0, now_ms - (first.info.ended_ms or now_ms))
         ended = f"The term of {name} has ended ({describe_reason(first.ended)})"
+        running = "its work"
+        if first.ended == Reason.BODY_ENDED:
+            ended = f"The block of {name} has ended"
+            running = "a thread that it used"
         if first.ended != Reason.STUCK and ago_ms < STUCK_AFTER_MS:
             yield Statement(
-                StatementCode.STOPPING, f"{ended}. The next leader starts when its work has stopped."
+                StatementCode.STOPPING, f"{ended}. The next leader starts when {running} has stopped."
             )
         else:
             evict = shlex.join(["incumbent", "evict", "URL", election, name, "--force"])
             yield Statement(
                 StatementCode.STUCK,
-                f"{ended}, but its work is still running, so nobody else can lead. End that process, or run "
+                f"{ended}, but {running} is still running, so nobody else can lead. End that process, or run "
                 f"`{evict}` if it is safe for the old work to overlap with the new leader's.",
             )
     elif control.paused is not None:
