@@ -68,6 +68,7 @@ class Term:
     def is_valid(self) -> bool:
         """Whether this process still leads. Once it is False, it stays False."""
         term_state = self._term_state
+        term_state.was_checked = True
         return term_state.now_ns() < term_state.until_ns or term_state.remaining_ns() > 0 or term_state.tell()
 
     def remaining(self) -> float:
@@ -75,6 +76,7 @@ class Term:
         has ended.
         """
         term_state = self._term_state
+        term_state.was_checked = True
         now_ns = term_state.now_ns()  # read before the deadline, which another thread may move
         left_ns = term_state.until_ns - now_ns
         if left_ns <= 0 and not (left_ns := term_state.remaining_ns()):
@@ -88,6 +90,7 @@ class Term:
             LeadershipLost: The term has ended.
         """
         term_state = self._term_state
+        term_state.was_checked = True
         if term_state.now_ns() >= term_state.until_ns and not term_state.remaining_ns():
             term_state.tell()
             raise LeadershipLost(term_state.ended_for)
@@ -151,6 +154,7 @@ class Term:
     @property
     def state(self) -> State:
         """The current `State`: `HELD`, `JEOPARDY`, `LOST`, or `OUT` once the candidate has left the queue."""
+        self._term_state.was_checked = True
         state = self._term_state.state
         if state not in (State.HELD, State.JEOPARDY):
             self._term_state.tell()
@@ -159,15 +163,17 @@ class Term:
     @property
     def reason(self) -> Reason | None:
         """Why the term ended, or None while it is valid."""
+        self._term_state.was_checked = True
         reason = self._term_state.reason
         if reason is not None:
             self._term_state.tell()
         return reason
 
     def __repr__(self) -> str:
+        term_state = self._term_state  # logging a term is not a check
         return (
-            f"<Term of {self.election!r}: {self.candidate!r}, token {self.token}, {self.state}, "
-            f"{self.remaining():.3f} s left>"
+            f"<Term of {self.election!r}: {self.candidate!r}, token {self.token}, {term_state.state}, "
+            f"{term_state.remaining_ns() / NS_PER_S:.3f} s left>"
         )
 
 

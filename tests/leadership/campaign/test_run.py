@@ -17,9 +17,7 @@ class Fault(Exception):
     """An error of the program's own code."""
 
 
-def test_work_that_finishes_without_having_heard_of_a_loss_is_not_done_again(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_work_that_finishes_without_noticing_a_loss_raises_and_is_not_done_again() -> None:
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)
         begun = 0
@@ -31,13 +29,10 @@ def test_work_that_finishes_without_having_heard_of_a_loss_is_not_done_again(
             return "sent"
 
         async with lab.connect() as cluster:
-            assert await cluster.election("e").run(work) == "sent"
+            with pytest.raises(LeadershipLost, match="another leader may have run") as lost:
+                await cluster.election("e").run(work)
         assert begun == 1
-        assert [
-            r
-            for r in caplog.records
-            if "another leader may have worked" in r.getMessage() and "loop_stall" in r.getMessage()
-        ]
+        assert lost.value.reason is Reason.LOOP_STALL
 
     simulate(story)
 

@@ -235,3 +235,25 @@ def test_a_membership_ends_with_its_cluster_although_a_block_keeps_their_session
             await asyncio.sleep(1)
 
     simulate(main)
+
+
+@pytest.mark.parametrize("end", ["outage", "session"])
+def test_others_may_lead_only_once_a_kept_session_is_gone(end):
+    """This wait decides when blocking work that never checks its term is interrupted."""
+
+    async def scenario(lab, cluster, other):
+        job = await Job(Lock(cluster, "x")).entered()
+        (campaign,) = cluster.election("lock/x")._own_campaigns
+        waiting = asyncio.create_task(campaign.wait_others_may_lead(1))
+        await promote(cluster, job)
+        await asyncio.sleep(LONG_S)
+        assert not waiting.done()
+        if end == "outage":
+            cut(cluster.engine)
+        else:
+            lab.store.end_session(lab.store.groups["lock/x"].members[0].session)
+        await asyncio.wait_for(waiting, TTL_S if end == "outage" else TTL_S / 2)
+        mend(cluster.engine)
+        await job.finish()
+
+    play(scenario)

@@ -179,8 +179,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the member leaves while the body still runs",
         "leadership/campaign/campaign.py",
-        "            self._cancellation.send()\n\n    # --- leaving",
-        "            self._cancellation.send()\n            self._active.body.workers.has_ended = True\n            self._start_leaving()\n\n    # --- leaving",
+        "            self._progressed()\n\n    # --- leaving",
+        "            self._progressed()\n            self._active.body.workers.has_ended = True\n            self._start_leaving()\n\n    # --- leaving",
         (suite(LOSING, OF_CAMPAIGN),),
         promises=("P25", "P39"),
     ),

@@ -70,7 +70,7 @@ TOPOLOGIES = (
     mutant(
         "postgresql-maintained-switchover",
         "a running block's session is given up after a promotion",
-        "leadership/core/retention",
+        "leadership/core/keepalive",
         "(Reason.ENGINE_RESET, Reason.REFUSED)",
         "(Reason.REFUSED,)",
         SECOND_HOLDER,

@@ -39,8 +39,8 @@ class SharedCampaign:
         return self._entered_run.ttl
 
     @property
-    def was_removed(self) -> bool:
-        return self._entered_run.was_removed
+    def unnoticed_loss(self) -> Reason | None:
+        return self._entered_run.unnoticed_loss
 
     @property
     def ended_for(self) -> Reason | None:
@@ -79,3 +79,6 @@ class SharedCampaign:
     async def wait_lease_gone(self, interval_s: float) -> None:
         with suppress(EngineUnavailable):  # the client is closed
             await self._portal.call_async(self._entered_run.wait_lease_gone(interval_s))
+
+    async def wait_others_may_lead(self, interval_s: float) -> None:
+        await self._portal.call_async(self._entered_run.wait_others_may_lead(interval_s))

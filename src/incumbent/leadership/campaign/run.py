@@ -15,7 +15,6 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.hosts.awaited_threads import AwaitedThreads
 from incumbent.leadership.hosts.options import SupervisionOptions
 from incumbent.leadership.reasons import RELEASED, YIELDED, Reason
-from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import body_of
 from incumbent.system import callbacks
 from incumbent.system.backoff import Backoff
@@ -65,7 +64,8 @@ async def _campaigns(
         campaign = new_campaign()
         campaign.kept_task = asyncio.current_task()
         elected_ns: int | None = None
-        finished, result = False, None
+        finished = False
+        result = None
         try:
             async with WaitingWork(standby) as waiting, campaign as term:
                 elected_ns = clock.now_ns()
@@ -76,25 +76,23 @@ async def _campaigns(
                     result = await leader_work.lead(
                         term, campaign, ttl=campaign.ttl, supervision=supervision, exits=exits
                     )
-                # Work that did not hear of the loss did not stop because of it: it is finished, and is not started again.
+                # Work that has not noticed a loss did not stop because of it, so it is not started again.
                 finished = not campaign.body_was_told
                 return cast(T, result)
         except WorkFinished as ended:
-            return cast(T, ended.result)
+            finished = True
+            result = ended.result
         except LeadershipLost as lost:
             # The loss of another election may pass through `work`. It ends the run, unless this term was lost, too.
-            if campaign.ended_for in RELEASED - YIELDED - {Reason.RESIGNED} and not (
-                finished and campaign.was_removed
-            ):
+            was_removed = finished and lost.reason is Reason.EVICTED
+            if campaign.ended_for in RELEASED - YIELDED - {Reason.RESIGNED} and not was_removed:
                 raise
-            if finished:
-                log.warning(
-                    "%s: the work ended after its term was over (%s), without checking it; another leader may have worked at "
-                    "the same time",
-                    campaign.election,
-                    lost.reason,
+        if finished:
+            if not leader_work.is_ours and (reason := campaign.unnoticed_loss) is not None:
+                raise LeadershipLost(
+                    reason, "the work finished without noticing; another leader may have run"
                 )
-                return cast(T, result)
+            return cast(T, result)
         if elected_ns is not None and clock.now_ns() - elected_ns > STEADY_TTLS * campaign.ttl * 1e9:
             backoff.reset()
         stoppable.set_term(None)

@@ -114,8 +114,8 @@ class LeaderWork:
         self._in_thread = in_thread
         self._stays = stays
         # Our own recipes and schedulers manage and report what they start.
-        self._is_ours = is_our_module(getattr(_function_of(work), "__module__", None))
-        self._is_timed = name is not None or not self._is_ours
+        self.is_ours = is_our_module(getattr(_function_of(work), "__module__", None))
+        self._is_timed = name is not None or not self.is_ours
         self._name = name or name_of(work)
         self.exit_code = EXIT_CODE
 
@@ -145,7 +145,7 @@ class LeaderWork:
                     exit_now()
 
     async def _run(self, term: Term, campaign: WorkCampaign, timer: StopTimer, *, exits: bool) -> Any:
-        leftovers = None if exits or self._is_ours else Leftovers()
+        leftovers = None if exits or self.is_ours else Leftovers()
         tracking = nullcontext if leftovers is None else leftovers.tracking
         stays, cancellation = self._stays or exits, CancellationWatch()
 
@@ -175,7 +175,8 @@ class LeaderWork:
         try:
             body_of(term).is_in_work = True
             with tracking():
-                result = await call(begin)
+                with nullcontext() if self._in_thread is None else timer.interrupting():
+                    result = await call(begin)
                 if self._is_entered(result):
                     timer.reserve_time_to_stop()
                     await _hold(result, call, cancellation, timer)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final, Protocol
 
-from incumbent.engines.api import Engine, Session
+from incumbent.engines.api import Engine, RetainingEngine, Session
 from incumbent.errors import IncarnationChanged, SessionGone, Unsupported
 from incumbent.leadership.core.lease import LONG_TTL_S, NS_PER_S, SessionLease
 from incumbent.leadership.core.workers import Workers
@@ -73,6 +73,7 @@ class SessionKeepalive:
         self.opened_ns = self._used_ns = sent_ns
         self.over: Reason | None = None
         self.cause = ""  # why it ended, for people
+        self.retained_ns = 0  # once it is over: until when the engine keeps its places; see `retention`
         self.disturbed_ns: int | None = None  # when a renewal last failed or was overdue
         self.lease = SessionLease(
             ttl_ns=round(session.ttl * NS_PER_S),
@@ -117,6 +118,11 @@ class SessionKeepalive:
     def is_in_use(self, now_ns: int) -> bool:
         return bool(self._observers) and now_ns < self.lease.deadline_ns
 
+    @property
+    def kept_until_ns(self) -> int:
+        """Until when its members keep others out without a further renewal, even if their terms have ended."""
+        return self.lease.deadline_ns if self.over is None else self.retained_ns
+
     def serves_only(self, observer: SessionObserver) -> bool:
         return set(self._observers) <= {observer}
 
@@ -157,7 +163,10 @@ class SessionKeepalive:
         `cause` is for the log."""
         if self.over is not None:
             return
-        self.over, self.cause = reason, str(cause)
+        self.over = reason
+        self.cause = str(cause)
+        if reason in (Reason.ENGINE_RESET, Reason.REFUSED) and isinstance(self._engine, RetainingEngine):
+            self.retained_ns = self.lease.deadline_ns
         # A restored engine refuses one session after the other. Only the first is logged as a warning.
         again = reason is Reason.ENGINE_RESET and not self.was_renewed
         has_terms = self.lease.term_deadlines  # each of them logs its own warning

@@ -13,7 +13,6 @@ from incumbent.leadership.core.keepalive import SessionKeepalive
 from incumbent.leadership.core.lease import FRESH_PARTS, LEADING_PARTS, NS_PER_S, RETRY_NS_MAX
 from incumbent.leadership.core.release import release_others
 from incumbent.leadership.core.workers import LOOK_S
-from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.leadership.support.environment import CALL_S_MAX, TRANSIENT, Environment, Tasks, log
 from incumbent.system.backoff import Backoff
@@ -36,7 +35,7 @@ async def retain_for_work(
 ) -> None:
     """Wait for the work of a session that is over in this process. The engine may still have its places."""
     running = []
-    is_kept = keepalive.over in (Reason.ENGINE_RESET, Reason.REFUSED) and has_work(keepalive)
+    is_kept = keepalive.retained_ns > 0 and has_work(keepalive)
     if is_kept and isinstance(engine, RetainingEngine):
         retention = Retention(engine, keepalive, environment)
         steps = (retention.renew(), retention.remove_idle_members())
@@ -56,18 +55,24 @@ class Retention:
     ) -> None:
         self._engine, self._keepalive, self._ttl = engine, keepalive, keepalive.session.ttl
         self._rng = environment.rng
+        self._clock = environment.clock
         self._status = EngineStatus(environment.clock)  # no caller waits for these requests
 
     async def renew(self) -> None:
-        renew = partial(self._engine.retain, self._keepalive.session)
         try:
             while True:
                 await self._until_done(
-                    renew, self._ttl / FRESH_PARTS, "cannot renew the session of running work: "
+                    self._retain, self._ttl / FRESH_PARTS, "cannot renew the session of running work: "
                 )
                 await sleep(self._ttl / LEADING_PARTS)
         except SessionGone as error:
+            self._keepalive.retained_ns = 0
             log.warning("work is still running, but others can now take its place: %s", error)
+
+    async def _retain(self) -> None:
+        sent_ns = self._clock.now_ns()
+        await self._engine.retain(self._keepalive.session)
+        self._keepalive.retained_ns = sent_ns + self._keepalive.lease.hold_ns
 
     async def remove_idle_members(self) -> None:
         """This repeats, because a late join or another failover can bring back a member that has left."""

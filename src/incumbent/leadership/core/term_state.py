@@ -30,6 +30,7 @@ class TermState:
         self.until_ns = term_lease.deadline_ns
         self.forked = False
         self.began_ns = self.beat_ns = term_lease.began_ns  # `beat_ns`: when the work last reported progress
+        self.was_checked = False  # whether the body has ever asked if the term is valid
         self.told = False  # whether the body has asked and been told that the term is over
         self._term_lease = term_lease
         self._on_over: Callable[[], object] = on_over

@@ -156,29 +156,47 @@ class Body:
             case OnStuck.KILL:  # the other process does this first, unless it has died
                 os.kill(os.getpid(), KILL)
             case OnStuck.RAISE:
-                self._is_raising = self._was_raised = True
-                try:
-                    self._raise(reason, loop_thread)
-                finally:
-                    self._is_raising = False
+                forced = self._forced_error(reason, "raised because the work did not stop in time")
+                if not self._raise_in_threads(forced):
+                    self._raise_in_task(forced, loop_thread)
 
-    def _raise(self, reason: Reason, loop_thread: native.ThreadOrGreenlet) -> None:
+    def interrupt(self, reason: Reason) -> None:
+        """Raise LeadershipLost in blocking work that has no other way to learn of its loss."""
+        detail = "raised in the work because it never calls term.check(), and another process may lead"
+        self._raise_in_threads(self._forced_error(reason, detail))
+
+    def _forced_error(self, reason: Reason, detail: str) -> type[LeadershipLost]:
+        term_state = self.term_state
+
         class Forced(LeadershipLost):
-            """The interpreter creates it, without arguments."""
+            """The interpreter creates it, without arguments, when the work receives it."""
 
             def __init__(self) -> None:
-                super().__init__(reason, "raised because the work did not stop in time")
+                super().__init__(reason, detail)
+                term_state.tell()
 
-        cancellation, loop_thread = self.host or (self.cancellation, loop_thread)
-        loop, task = cancellation.loop, cancellation.task()
-        if marked := self.marked():
+        return Forced
+
+    def _raise_in_threads(self, error: type[LeadershipLost]) -> bool:
+        """Return False if no thread is marked."""
+        self._is_raising = True
+        self._was_raised = True
+        try:
+            marked = self.marked()
             for block in marked:
                 if (thread := block.thread) is not None:
-                    thread.interrupt(Forced, partial(getattr, block, "is_marked"))
+                    thread.interrupt(error, partial(getattr, block, "is_marked"))
+        finally:
+            self._is_raising = False
+        return bool(marked)
+
+    def _raise_in_task(self, error: type[LeadershipLost], loop_thread: native.ThreadOrGreenlet) -> None:
+        cancellation, loop_thread = self.host or (self.cancellation, loop_thread)
+        loop, task = cancellation.loop, cancellation.task()
         # In the event loop's thread only while the block itself runs there: anywhere else, it would end the event loop.
-        elif task is not None and asyncio.current_task(loop) is task:
+        if task is not None and asyncio.current_task(loop) is task:
             if not cancellation.is_withdrawn:
-                loop_thread.interrupt(Forced, lambda: asyncio.current_task(loop) is task)
+                loop_thread.interrupt(error, lambda: asyncio.current_task(loop) is task)
         elif task is not None and not loop.is_closed():
             loop.call_soon_threadsafe(lambda: cancellation.is_withdrawn or task.cancel())
 
