@@ -77,7 +77,7 @@ class InvalidInput(IncumbentError):
 
 
 class Unsupported(IncumbentError):
-    """The engine or platform doesn't support the operation. Drop the requirement, or use another engine."""
+    """The engine, the platform or the calling code doesn't allow the operation. The message names an alternative."""
 
 
 class EngineError(IncumbentError):

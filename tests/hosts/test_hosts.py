@@ -21,7 +21,6 @@ CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON bank_account INITIALLY DEF
     FOR EACH ROW EXECUTE FUNCTION pause()
 """
 """Commits are slow, so a lock that is released before its commit loses an update."""
-EARLY_RELEASE = "was released before the transaction"
 numbers = count()
 
 
@@ -209,15 +208,15 @@ def test_django_with_atomic_requests(tmp_path, database, server):
     with closing(WebHost(tmp_path, database.url, ATOMIC_REQUESTS="1", **database.variables)) as host:
         start_django(host, "django_transaction_app", server)
         check(host, ("/until-commit", "/outside"), interruptions=("/rollback",) * 2, balance=database.balance)
-    assert EARLY_RELEASE not in host.log
 
 
 @pytest.mark.long
-def test_a_plain_lock_inside_atomic_requests_loses_updates_and_warns(tmp_path, database):
+def test_a_plain_lock_inside_atomic_requests_raises_instead_of_losing_updates(tmp_path, database):
     with closing(WebHost(tmp_path, database.url, ATOMIC_REQUESTS="1", **database.variables)) as host:
         start_django(host, "django_app", "gthread")
-        assert find_problems(host, ("/decorated",), balance=database.balance).keys() == {"total"}
-    assert host.log.count(EARLY_RELEASE) == len(set(host.depositors()))
+        assert host.send(["/decorated"]) == ["status 500 from /decorated"]
+        assert database.balance() == 0
+    assert "lock_until_commit()" in host.log
 
 
 @cases(

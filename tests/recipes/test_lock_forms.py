@@ -1,4 +1,4 @@
-"""``with lock:``, `acquire`, `release` and ``hold(timeout=)``, and the warnings for their near misses."""
+"""``with lock:``, `acquire`, `release` and ``hold(timeout=)``, and the checks for their near misses."""
 
 import asyncio
 import enum
@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import incumbent
-from incumbent import EngineUnavailable, LeadershipLost, LockTaken, Unsupported
+from incumbent import EngineUnavailable, InvalidInput, LeadershipLost, LockTaken, Unsupported
 from incumbent.leadership.hosts import near_misses
 from incumbent.recipes import Lock, Semaphore, blocking
 from tests.engines import programs
@@ -424,18 +424,18 @@ MANAGERS = {
 
 
 @pytest.mark.parametrize("kind", MANAGERS)
-def test_a_context_manager_that_is_tested_or_never_entered_warns(run, kind, caplog):
+def test_a_context_manager_raises_if_it_is_tested_and_warns_if_it_is_never_entered(run, kind, caplog):
     async def main(cluster):
         async with MANAGERS[kind](cluster):
             pass
         assert caplog.messages == []
         manager = MANAGERS[kind](cluster)
-        if manager:
-            del manager
+        with pytest.raises(Unsupported, match="holds nothing until it is entered"):
+            bool(manager)
 
     run(main)
-    tested, dropped = caplog.messages
-    assert "always true" in tested
+    gc.collect()
+    (dropped,) = caplog.messages
     assert "never entered" in dropped
     assert "acquire()" in dropped
 
@@ -445,21 +445,34 @@ def test_a_context_manager_that_is_tested_or_never_entered_warns(run, kind, capl
     ("name", "fix"),
     [
         (b"report", "decode"),
-        (object(), "attribute"),
-        (f"job-{object()}", "attribute"),
-        ({"a", "b"}, "string"),
+        (("order", 17), "string"),
         (None, "string"),
         *((each, None) for each in ("x", 7, uuid.uuid4(), Path("a"), enum.StrEnum("Job", "a").a)),
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_an_unstable_name_warns_once_and_keeps_its_lock(cluster, new, name, fix, caplog):
+def test_a_name_of_an_unusual_type_warns_once_and_keeps_its_lock(cluster, new, name, fix, caplog):
     near_misses._warn_once.cache_clear()
     with new(cluster, name):
         assert not new(cluster, f"{name}").acquire(blocking=False)
     assert [fix in message for message in caplog.messages] == ([True] if fix else [])
 
 
-def test_a_campaign_whose_name_has_a_memory_address_warns(cluster, caplog):
-    with cluster.election(f"worker-{object()}").campaign():
-        assert "memory address" in caplog.text
+@both
+@pytest.mark.parametrize(
+    ("name", "fix"),
+    [(object(), "attribute"), (f"job-{object()}", "attribute"), ({"a", "b"}, "sorted"), ((1, {2}), "sorted")],
+    ids=lambda value: type(value).__name__,
+)
+def test_a_name_that_differs_between_processes_is_rejected(cluster, new, name, fix):
+    with pytest.raises(InvalidInput, match=fix):
+        new(cluster, name)
+
+
+def test_an_election_whose_name_has_a_memory_address_can_be_read_but_not_led(cluster):
+    election = cluster.election(f"worker-{object()}")
+    assert election.leader() is None
+    with pytest.raises(InvalidInput, match="memory address"), election.campaign():
+        pytest.fail("entered")
+    with pytest.raises(InvalidInput, match="memory address"):
+        election.run(pytest.fail)

@@ -18,9 +18,9 @@ from django.db.transaction import TransactionManagementError
 from incumbent.durations import Duration
 from incumbent.errors import EngineUnavailable, LeadershipLost
 from incumbent.leadership.hosts.hold import Hold, extend_to_thread
+from incumbent.leadership.hosts.open_transaction import outermost_block, without_transaction_check
 from incumbent.leadership.term import Term
 from incumbent.recipes.blocking import Lock
-from incumbent.recipes.open_transaction import outermost_block, without_transaction_check
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

@@ -140,9 +140,9 @@ class Remote(Generic[R]):
                 yield item
 
     def hold(
-        self, request: HoldRequest, block: Callable[[R], AbstractAsyncContextManager[T]]
+        self, request: HoldRequest, block: Callable[[R], AbstractAsyncContextManager[T]], **options: Any
     ) -> SharedHold[T]:
-        """Return the context manager for a block that waits during an outage."""
+        """Return the context manager for a block that waits during an outage. `options` are for `SharedHold`."""
 
         async def after_connecting(connection: Connection) -> AsyncGenerator[T, None]:
             async with block(self.on(await connection.wait())) as value:
@@ -153,10 +153,10 @@ class Remote(Generic[R]):
                 return asynccontextmanager(after_connecting)(connection)  # too slow for every block
             return block(self.on(connection.cluster))
 
-        return self._shared(request, make)
+        return self._shared(request, make, **options)
 
     def try_hold(
-        self, request: HoldRequest, block: TimedBlock[R, T], wait: TimedWait
+        self, request: HoldRequest, block: TimedBlock[R, T], wait: TimedWait, **options: Any
     ) -> SharedHold[T | None]:
         """Return the context manager for a block with a timeout. Connecting uses up a part of that."""
 
@@ -181,7 +181,7 @@ class Remote(Generic[R]):
                 return asynccontextmanager(after_connecting)(connection)
             return block(self.on(connection.cluster), wait)
 
-        return self._shared(request._replace(waits=False), make)
+        return self._shared(request._replace(waits=False), make, **options)
 
 
 async def _connect_in_time(connection: Connection, name: str, wait: TimedWait) -> float | None:

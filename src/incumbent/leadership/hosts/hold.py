@@ -92,14 +92,17 @@ class Hold(Generic[T_co]):
     def __init__(self, request: HoldRequest) -> None:
         self._request = request
         # Entering removes this one item. Its callback replaces `__del__`, which could swallow a signal's exception.
-        self._unused = [weakref.ref(self, partial(warn_of_unused, request.name, "was never entered"))]
+        self._unused = [weakref.ref(self, partial(warn_of_unused, request.name))]
         # `_token` keeps the presence true for as long as this object exists, so its block notices when it is dropped.
         self._presence = Presence()
         self._token = self._presence.token
 
     def __bool__(self) -> bool:
         if self._state is HoldState.NEW:
-            warn_of_unused(self._request.name, "is always true and was not entered")
+            raise Unsupported(
+                f"{self._request.name}: this context manager holds nothing until it is entered; use it in a `with` "
+                "or `async with` statement, or call acquire() of a lock or semaphore"
+            )
         return True
 
     def __enter__(self) -> T_co:
