@@ -51,6 +51,7 @@ from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.stop_snapshots import STOP_SNAPSHOTS
 from tests.mutants.catalogue.topologies import TOPOLOGIES
 from tests.mutants.catalogue.transfers import TRANSFERS
+from tests.mutants.catalogue.unaware_work import UNAWARE_WORK
 from tests.mutants.catalogue.verbs import VERBS
 from tests.mutants.catalogue.waiters import WAITERS
 from tests.mutants.catalogue.write_outages import WRITE_OUTAGES
@@ -75,6 +76,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *RUN_OUTCOMES,
     *LEADERS,
     *BLOCKS,
+    *UNAWARE_WORK,
     *RELEASES,
     *WAITERS,
     *OUTLASTING,

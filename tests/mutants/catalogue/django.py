@@ -51,10 +51,17 @@ DJANGO: Final[tuple[Mutant, ...]] = (
         "test_closing_the_connection_releases_the_lock[sqlite3]",
     ),
     mutant(
-        "a lock that is released inside a Django transaction does not warn",
-        "    return warn_if_still_open\n",
-        "    return None\n",
-        "TestPlainLocks",
-        "recipes/open_transaction.py",
+        "a block runs inside a Django transaction",
+        "if check is not None and is_statement:",
+        "if False:",
+        "TestPlainLocks::test_a_locked_function_inside_a_transaction_raises",
+        "leadership/hosts/shared_hold.py",
+    ),
+    mutant(
+        "a Django transaction commits after its lock was released",
+        "                self._release_check()\n",
+        "                pass\n",
+        "TestPlainLocks::test_a_release_inside_a_transaction_rolls_it_back",
+        "leadership/hosts/shared_hold.py",
     ),
 )
