@@ -1,6 +1,9 @@
 """Failovers, outages and configuration errors of Celery beat, in simulated time."""
 
+import asyncio
+import logging
 import time
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
@@ -16,8 +19,11 @@ from django.test import override_settings
 from django.test.utils import CaptureQueriesContext
 
 from incumbent.contrib import celery as adapter
+from incumbent.contrib.application import ScheduledApplication
 from incumbent.contrib.pytest import election_engine
+from incumbent.contrib.tick_record import digest
 from incumbent.errors import InvalidInput
+from incumbent.leadership.blocking.blocking import portal_of
 from tests.contrib.beats import DATABASE, beats, broker_down, drain
 from tests.contrib.differential import until
 from tests.contrib.django_project import empty_beat_models
@@ -192,10 +198,80 @@ def test_leader_whose_main_loop_hangs_resigns(beats, leader, caplog):
     assert "main loop has not run" in caplog.text
 
 
-def test_second_application_is_warned_about_the_shared_election(beats, leader, caplog):
-    assert "incumbent_election" not in caplog.text
-    beats.start(beats.app("billing", beat_schedule=tasks(bills=HOUR)))
-    until(lambda: "incumbent_election" in caplog.text)
+OTHER_BROKER = {"broker_url": "memory:///other"}
+OTHER_QUEUE = {"task_default_queue": "other"}
+
+
+def join(beats, caplog, name, **settings):
+    """Start a beat, and return it once it has compared itself with the leader."""
+    caplog.set_level(logging.INFO)
+    caplog.clear()
+    beat = beats.start(beats.app(name, **settings))
+    until(lambda: "on standby" in caplog.text)
+    portal, _ = portal_of(beat._leader._cluster)
+    portal.call(asyncio.sleep(0))  # the comparison is in the same step of the loop as that message
+    return beat
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "second"),
+    [
+        ("billing", tasks(orders=HOUR), {"beat_schedule": tasks(bills=HOUR)}),
+        ("shop", tasks(orders=HOUR), {"beat_schedule": tasks(bills=HOUR)} | OTHER_BROKER),
+        ("billing", tasks(orders=HOUR), {"beat_schedule": tasks(orders=HOUR, bills=HOUR)} | OTHER_QUEUE),
+        ("billing", {}, OTHER_BROKER),
+    ],
+    ids=["name and tasks", "same name", "a common task", "schedules in a database"],
+)
+def test_second_application_in_the_default_election_stops(beats, caplog, name, first, second):
+    beats.start(beats.app(beat_schedule=first))
+    beats.leader()
+    other = join(beats, caplog, name, **second)
+    with pytest.raises(InvalidInput, match=r"^incumbent_election: .* another application"):
+        other.tick()
+    beats.stop(other)
+    assert beats.run() + beats.run(HOUR) == list(first)
+
+
+def test_applications_with_their_own_elections_both_send(beats):
+    beats.start(beats.app(beat_schedule=tasks(orders=HOUR)))
+    beats.start(beats.app("billing", beat_schedule=tasks(bills=HOUR), incumbent_election="billing"))
+    until(lambda: all(beat._leader.leads for beat in beats.running))
+    assert beats.run() + beats.run(HOUR) == ["bills", "orders"]
+
+
+@pytest.mark.parametrize(
+    ("name", "task", "settings"),
+    [
+        ("store", "orders", {"beat_schedule": tasks(orders=HOUR)}),
+        ("shop", "bills", {"beat_schedule": tasks(bills=HOUR)}),
+        ("shop", "orders", {"beat_schedule": tasks(orders=HOUR)} | OTHER_BROKER),
+        ("store", "store.orders", {"beat_schedule": {"orders": {"task": "store.orders", "schedule": HOUR}}}),
+        ("store", "orders", {"beat_schedule": tasks(orders=HOUR), "broker_url": "memory://new:password@/"}),
+        ("store", "bills", {"beat_schedule": tasks(bills=HOUR), "incumbent_election": "celery-beat"}),
+    ],
+    ids=["name", "tasks", "broker", "package", "name and credentials", "explicit election"],
+)
+def test_rolling_deployment_is_not_mistaken_for_another_application(beats, caplog, name, task, settings):
+    old = beats.start(beats.app(beat_schedule=tasks(orders=HOUR)))
+    assert beats.run() == []
+    join(beats, caplog, name, **settings)
+    assert beats.run(HOUR) == ["orders"]
+    beats.stop(old)
+    beats.run()  # a new task has been due since its beat was an hour old
+    assert beats.run(HOUR) == [task]
+
+
+@pytest.mark.parametrize(("task", "stops"), [("orders", False), ("bills", True)])
+def test_beat_is_compared_with_a_leader_of_release_0_8(beats, caplog, monkeypatch, task, stops):
+    with monkeypatch.context() as patch:
+        published = {"application": "shop", "tasks": [digest("orders")]}
+        patch.setattr(ScheduledApplication, "published", lambda _: published)
+        beats.start(beats.app(beat_schedule=tasks(orders=HOUR)))
+        beats.leader()
+    beat = join(beats, caplog, "billing", beat_schedule=tasks(**{task: HOUR}))
+    with pytest.raises(InvalidInput, match="another application") if stops else nullcontext():
+        beat.tick()
 
 
 @pytest.mark.parametrize(

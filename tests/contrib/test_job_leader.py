@@ -9,6 +9,7 @@ import time
 import pytest
 
 from incumbent.contrib import job_leader
+from incumbent.contrib.application import ScheduledApplication
 from incumbent.contrib.job_leader import LOOK_S, JobLeader
 from incumbent.contrib.pytest import election_engine
 from incumbent.contrib.tick_record import CELL, JOBS_MAX, LastTick, TickRecord
@@ -142,9 +143,9 @@ def test_stuck_scheduler_resigns(election_engine, monkeypatch, caplog):
 def test_standby_warns_about_a_different_application(election_engine, caplog, application, tasks, warns):
     caplog.set_level(logging.INFO)
     one, two = (JobLeader(election_engine.url, "jobs", ttl=30, fenced=True) for _ in range(2))
-    one.start("shop", ["orders"])
+    one.start(ScheduledApplication.of("shop", ["orders"]))
     until(lambda: "this process is the leader" in caplog.text)
-    two.start(application, tasks)
+    two.start(ScheduledApplication.of(application, tasks))
     until(lambda: "on standby" in caplog.text)
     two.close()
     one.close()

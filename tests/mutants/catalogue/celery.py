@@ -7,9 +7,11 @@ from typing import Final
 from tests.mutants.mutant import Mutant, suite
 
 ADAPTER: Final = "contrib/celery.py"
+APPLICATION: Final = "contrib/application.py"
 DIFFERENTIAL: Final = (suite("tests/contrib/differential/test_celery.py"),)
 REDBEAT: Final = "tests/contrib/test_celery_redbeat.py"
-SCHEDULES: Final = (suite("tests/contrib/test_celery_schedules.py"),)
+OF_SCHEDULES: Final = "tests/contrib/test_celery_schedules.py"
+SCHEDULES: Final = (suite(OF_SCHEDULES),)
 
 CELERY: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -95,5 +97,26 @@ CELERY: Final[tuple[Mutant, ...]] = (
         "            finally:\n                if entry.name in",
         "            except _StaysDue:\n                raise\n            else:\n                if entry.name in",
         (suite(f"{REDBEAT}::test_recorded_run_is_sent_although_redis_does_not_save_it"),),
+    ),
+    Mutant(
+        "the beat of a second application waits in the default election",
+        ADAPTER,
+        "if self._conflict is not None:",
+        "if False:",
+        (suite(f"{OF_SCHEDULES}::test_second_application_in_the_default_election_stops"),),
+    ),
+    Mutant(
+        "a beat takes one change for a second application",
+        ADAPTER,
+        "len(differences) < 2",
+        "len(differences) < 1",
+        (suite(f"{OF_SCHEDULES}::test_rolling_deployment_is_not_mistaken_for_another_application"),),
+    ),
+    Mutant(
+        "a beat takes a renamed package for a second application",
+        APPLICATION,
+        " or self.entries & leader.entries",
+        "",
+        (suite(f"{OF_SCHEDULES}::test_rolling_deployment_is_not_mistaken_for_another_application"),),
     ),
 )
