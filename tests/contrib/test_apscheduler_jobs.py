@@ -1,8 +1,11 @@
 """The APScheduler adapter with real threads and job stores: ids, changes to jobs, failures and upgrades."""
 
+import asyncio
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -10,7 +13,7 @@ import time_machine
 from apscheduler.jobstores.base import ConflictingIdError
 from apscheduler.jobstores.memory import MemoryJobStore
 
-from incumbent.contrib.apscheduler import dispatch
+from incumbent.contrib.apscheduler import AsyncIOScheduler, BackgroundScheduler, BlockingScheduler, dispatch
 from incumbent.contrib.pytest import election_engine
 from incumbent.contrib.tick_record import TickCell
 from incumbent.errors import InvalidInput
@@ -125,6 +128,96 @@ def test_standby_reports_changes_that_the_leader_cannot_see(new, monkeypatch, ca
     assert standby.get_jobs() == []
 
 
+ONE_OFF_RUNS = {
+    "now": lambda scheduler: scheduler.add_job(note),
+    "later": lambda scheduler: scheduler.add_job(note, "date", run_date=FUTURE, id="new"),
+    "overdue": lambda scheduler: scheduler.add_job(note, run_date=PAST),
+    "next_run_time": lambda scheduler: scheduler.add_job(note, next_run_time=FUTURE),
+    "decorator": lambda scheduler: scheduler.scheduled_job("date", run_date=FUTURE)(note),
+    "cron": lambda scheduler: scheduler.add_job(note, "cron", year=2100, month=1, day=1),
+    "replace": lambda scheduler: scheduler.add_job(note, run_date=FUTURE, id="once", replace_existing=True),
+    "reschedule": lambda scheduler: scheduler.reschedule_job("daily", trigger="date", run_date=FUTURE),
+    "modify": lambda scheduler: scheduler.get_job("once").modify(next_run_time="2100-01-01"),
+    "resume": lambda scheduler: scheduler.resume_job("paused"),
+}
+
+
+def with_declared_jobs(scheduler):
+    scheduler.add_job(note, "interval", days=1, id="daily")
+    scheduler.add_job(note, run_date="2101-01-01", id="once")
+    scheduler.add_job(note, run_date="2101-01-01", id="paused", next_run_time=None)
+    return scheduler
+
+
+def schedule_of(scheduler):
+    return [(job.id, job.trigger, job.next_run_time) for job in scheduler.get_jobs()]
+
+
+@contextmanager
+def started(scheduler):
+    """Run a scheduler of any class in the background."""
+    with ThreadPoolExecutor(1) as pool, closing(asyncio.new_event_loop()) as loop:
+        if isinstance(scheduler, AsyncIOScheduler):
+            loop.call_soon(scheduler.start)
+            pool.submit(loop.run_forever)
+        else:
+            pool.submit(scheduler.start)
+        try:
+            until(lambda: scheduler._is_looping)
+            yield scheduler
+        finally:
+            scheduler.shutdown()
+            loop.call_soon_threadsafe(loop.stop)
+            pool.shutdown()
+
+
+@pytest.mark.parametrize("kind", [AsyncIOScheduler, BackgroundScheduler, BlockingScheduler])
+def test_standby_rejects_a_one_off_run_in_its_memory(new, monkeypatch, kind):
+    leading(new())
+    with started(with_declared_jobs(new(kind=kind))) as standby:
+        monkeypatch.setattr(dispatch, "STARTUP_S", 0)
+        before = schedule_of(standby)
+        for way, schedule in ONE_OFF_RUNS.items():
+            with pytest.raises(InvalidInput, match=r"^jobstore: .* all processes share"):
+                schedule(standby)
+            assert schedule_of(standby) == before, way
+
+
+@pytest.mark.parametrize("where", ["leader", "shared store", "start-up"])
+def test_one_off_run_that_the_leader_will_see_is_accepted(new, monkeypatch, where):
+    if where != "leader":
+        leading(new())
+    with started(with_declared_jobs(new(shared=where == "shared store"))) as scheduler:
+        until(lambda: where != "leader" or scheduler._leader.leads)
+        if where != "start-up":
+            monkeypatch.setattr(dispatch, "STARTUP_S", 0)
+        for way in ("later", "reschedule", "modify", "resume"):
+            job = ONE_OFF_RUNS[way](scheduler)
+            assert scheduler.get_job(job.id).next_run_time >= FUTURE
+
+
+def test_standby_accepts_changes_that_schedule_no_one_off_run(new, monkeypatch):
+    leading(new())
+    with started(with_declared_jobs(new())) as standby:
+        monkeypatch.setattr(dispatch, "STARTUP_S", 0)
+        standby.add_job(note, "cron", year=2100, hour=6, id="recurring")
+        standby.reschedule_job("daily", trigger="interval", days=2)
+        standby.pause_job("once")
+        assert [job.id for job in standby.get_jobs() if job.next_run_time] == ["daily", "recurring"]
+
+
+def test_one_off_job_that_every_process_adds_after_start_runs_once(new):
+    one, two = leading(new()), new()
+    two.start()
+    for scheduler in (two, one):
+        scheduler.add_job(note, run_date=PAST, id="warm-up")
+    until(lambda: ran)
+    one.shutdown()
+    until(lambda: not two.get_jobs())
+    two.shutdown()
+    assert ran == [None]
+
+
 @pytest.mark.parametrize("change", ["remove_job", "pause_job"])
 def test_change_while_a_run_is_recorded_is_kept(new, monkeypatch, change):
     other = new(shared=True)
@@ -174,6 +267,17 @@ def test_replace_existing_warns_once_if_it_adds_a_job(new, caplog):
         scheduler.add_job(note, "interval", [label], days=1, replace_existing=True)
         assert caplog.text.count("is not replaced") == warnings
     assert len(scheduler.get_jobs()) == 3
+
+
+@pytest.mark.parametrize(("startup_s", "kept"), [(60, ["b"]), (0, ["a", "b"])])
+def test_job_with_other_arguments_is_only_replaced_at_start_up(new, monkeypatch, startup_s, kept):
+    """At start-up a deployment has edited them. Later, a request adds a job for another customer."""
+    one, two = leading(new(shared=True)), new(shared=True)
+    one.add_job(note, "interval", ["a"], days=1, replace_existing=True)
+    two.start()
+    monkeypatch.setattr(dispatch, "STARTUP_S", startup_s)
+    two.add_job(note, "interval", ["b"], days=1, replace_existing=True)
+    assert sorted(job.args[0] for job in one.get_jobs()) == kept
 
 
 def test_explicit_next_run_time_outranks_the_record(new):

@@ -17,6 +17,7 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import datetime
 from functools import cached_property, partial
 from typing import Any, Final
 
@@ -32,7 +33,7 @@ from incumbent.contrib.apscheduler.event_loop import LoopScheduler
 from incumbent.contrib.apscheduler.job_ids import DefaultIds, NewJob
 from incumbent.contrib.apscheduler.reporting import ReportingScheduler
 from incumbent.contrib.apscheduler.stored_jobs import UnloadableJob, copy_job
-from incumbent.contrib.apscheduler.triggers import describe, is_one_off
+from incumbent.contrib.apscheduler.triggers import describe, is_one_off, runs_once
 from incumbent.errors import InvalidInput
 from incumbent.text import get_logger
 
@@ -83,10 +84,10 @@ class _LeaderScheduler(ReportingScheduler):
         added while running get ``@`` and a digest of their arguments and, if necessary, their trigger.
 
         While running, `replace_existing` without an id replaces the function's job with the same arguments.
-        For a recurring job, a process's first such call also replaces one with other arguments.
+        For a recurring job, a process's first such call during start-up also replaces one with other arguments.
 
-        Raises InvalidInput for a function without an importable name and without `id`, and for a job that
-        is due immediately but that the leader would never see.
+        Raises InvalidInput for a function without an importable name and without `id`, and for a one-off job
+        that is added to a standby's memory after start-up, because the leader would never see it.
         """
         if id is not None:
             return super().add_job(func, trigger, args, kwargs, id, *others, **options)
@@ -106,7 +107,14 @@ class _LeaderScheduler(ReportingScheduler):
                 chosen = given.get("next_run_time")
                 due = chosen if chosen and chosen is not undefined else job.trigger.run_date
                 once_at = convert_to_datetime(due, self.timezone, "next_run_time").timestamp()
-            choose_id = partial(self._ids.add, job, self.get_job, replace=replace, once_at=once_at)
+            choose_id = partial(
+                self._ids.add,
+                job,
+                self.get_job,
+                replace=replace,
+                once_at=once_at,
+                is_starting_up=self._is_starting_up(),
+            )
             try:
                 return super().add_job(*job, choose_id(), *others, **named)
             except ConflictingIdError:  # another process may just have taken the id for a different job
@@ -127,9 +135,14 @@ class _LeaderScheduler(ReportingScheduler):
         return declare
 
     def modify_job(self, job_id: str, jobstore: str | None = None, **changes: Any) -> Any:
+        """As in APScheduler. Raises InvalidInput for a one-off run that is scheduled in a standby's memory."""
         with self._jobstores_lock:
-            _, alias = self._lookup_job(job_id, jobstore)
+            job, alias = self._lookup_job(job_id, jobstore)
             if alias is None or not is_shared(self._jobstores[alias]):
+                if alias is not None and changes.keys() & {"trigger", "next_run_time"}:
+                    changed = copy_job(job)
+                    changed._modify(**changes)  # noqa: SLF001  - validates and converts them
+                    self._reject_one_off_on_standby(changed)
                 self._warn_on_standby(f"the change to job {job_id}")
                 if "next_run_time" in changes:
                     self._overrides[job_id] = Override(time.time())
@@ -182,15 +195,9 @@ class _LeaderScheduler(ReportingScheduler):
             self._declared[jobstore_alias, job.id] = copy_job(job)
 
     def _prepare_in_memory(self, job: Any) -> None:
+        self._reject_one_off_on_standby(job)
         chosen = getattr(job, "next_run_time", None)
         if is_one_off(job.trigger):
-            is_immediate = 0 <= time.time() - (chosen or job.trigger.run_date).timestamp() < 1
-            if is_immediate and not self._is_starting_up() and not self._leader.leads:
-                raise InvalidInput(
-                    "jobstore",
-                    f"is in the memory of a process that is not the leader, so job {job.id} would not run",
-                    _USE_SHARED_STORE,
-                )
             self._warn_on_standby(f"job {job.id}")
         elif self._is_starting_up():
             self._needs_catch_up = True
@@ -199,6 +206,17 @@ class _LeaderScheduler(ReportingScheduler):
         else:
             self._warn_on_standby(f"job {job.id}")
             self._overrides[job.id] = Override(time.time())
+
+    def _reject_one_off_on_standby(self, job: Any) -> None:
+        """Raise for a job in memory that the leader would never see. During start-up, every process adds its own copy."""
+        if self._is_starting_up() or self._leader.leads:
+            return
+        if runs_once(job, datetime.now(self.timezone)):
+            raise InvalidInput(
+                "jobstore",
+                f"is in the memory of a process that is not the leader, so job {job.id} would not run",
+                f"{_USE_SHARED_STORE}; if every process adds this job, add it before start()",
+            )
 
     def _prepare_redeclared(self, job: Any, alias: str, store: Any) -> None:
         """Keep a stored job's next run time. Otherwise each process that starts would postpone or skip it."""

@@ -85,13 +85,21 @@ class DefaultIds:
                 found.append(following)
         return found
 
-    def add(self, job: NewJob, lookup: Callable[[str], Any], *, replace: bool, once_at: float | None) -> str:
+    def add(
+        self,
+        job: NewJob,
+        lookup: Callable[[str], Any],
+        *,
+        replace: bool,
+        once_at: float | None,
+        is_starting_up: bool = False,
+    ) -> str:
         """Return the id of a job that is added to a running scheduler: that of an equal job, or a free one.
 
         `once_at` is the Unix time at which a one-off job is due.
         """
         name = _name_of(job.func)
-        is_first = name not in self._added and name not in self._declared
+        is_first = is_starting_up and name not in self._added and name not in self._declared
         self._added.add(name)
         schedule = describe(job.trigger)
         arguments = self._digest_of_arguments(name, job)

@@ -26,6 +26,16 @@ def is_one_off(trigger: Any) -> bool:
     return isinstance(trigger, DateTrigger)
 
 
+def runs_once(job: Any, now: datetime) -> bool:
+    """Whether the job has exactly one run left, as has a cron job for a single date."""
+    trigger = job.trigger
+    # Calling any other trigger could change its state.
+    if not isinstance(trigger, DateTrigger | CronTrigger | IntervalTrigger | CalendarIntervalTrigger):
+        return False
+    first = job.next_run_time if hasattr(job, "next_run_time") else trigger.get_next_fire_time(None, now)
+    return first is not None and run_after(trigger, first.timestamp(), first) is None
+
+
 def describe(trigger: Any) -> str:
     """Return a text that is equal in all processes that declare this schedule, whenever they started.
 
