@@ -74,15 +74,18 @@ def test_unknown_setting_is_reported(beats, caplog, namespace, valid, unknown):
     assert f"ignores the setting {unknown};" in caplog.text
 
 
-def test_settings_without_a_namespace(beats, caplog):
-    """The warning comes before the error that the ignored setting causes, and the guide's fix works."""
+def test_django_settings_are_not_reported(beats, caplog):
+    beats.start(beats.app(INCUMBENT_URL=beats.engine.url, INCUMBENT_TTL=60))
+    assert "ignores the setting" not in caplog.text
+
+
+def test_settings_without_a_namespace(beats):
+    """The beat would send none of the database's tasks. The guide's fix works."""
     app = Celery("shop", broker="memory://")
     app.config_from_object(SimpleNamespace(CELERY_INCUMBENT_SCHEDULER="django"))
     app.conf.update(incumbent_url=beats.engine.url, incumbent_ttl="soon")
-    with pytest.raises(InvalidInput, match="incumbent_ttl"):
+    with pytest.raises(InvalidInput, match=r"^CELERY_INCUMBENT_SCHEDULER: .* app\.conf\.incumbent_scheduler"):
         beats.start(app)
-    assert "ignores the setting CELERY_INCUMBENT_SCHEDULER" in caplog.text
-    assert "app.conf.incumbent_scheduler" in caplog.text
     exec(sections(ROOT / "docs/frameworks/celery.md")["django-celery-beat"][0], {"app": app})
     app.conf.incumbent_ttl = 30
     empty_beat_models()

@@ -119,4 +119,11 @@ CELERY: Final[tuple[Mutant, ...]] = (
         "",
         (suite(f"{OF_SCHEDULES}::test_rolling_deployment_is_not_mistaken_for_another_application"),),
     ),
+    Mutant(
+        "a beat ignores a setting whose prefix Celery doesn't read",
+        ADAPTER,
+        "            _reject_unread_settings(app)\n",
+        "",
+        (suite(f"{OF_SCHEDULES}::test_settings_without_a_namespace"),),
+    ),
 )
