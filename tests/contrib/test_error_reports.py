@@ -27,6 +27,7 @@ SECRET = "hun" + "ter2"  # a report includes lines of this file
 URLS = {
     "login": f"redis://app:{SECRET}@db/0",
     "login without a user": f"redis://:a@'{SECRET}@db/0",
+    "unescaped login": f"redis://app:a/b#?{SECRET}@db/0",
     "option": f"postgresql://db/app?password={SECRET}&user=app",
     "later option": f"redis://db/0?master_name=jobs&sentinel_password={SECRET}",
     "secret": f"cluster://db:7000?secret={SECRET}",
@@ -34,10 +35,10 @@ URLS = {
 MALFORMED = f"postgresql://app:a/b #{SECRET}@db/app"
 
 
-def django_reports(fail, error_type=ZeroDivisionError, **meta):
+def django_reports(fail, error_type=ZeroDivisionError, request=None):
     """Return the HTML and the text of the report about the error that `fail` raises."""
     set_up_django()
-    request = RequestFactory().get("/", **meta)
+    request = request or RequestFactory().get("/")
     request.resolver_match = ResolverMatch(fail, (), {})
     with pytest.raises(error_type) as raised:
         fail()
@@ -54,7 +55,7 @@ def divide():
 def test_django_hides_the_setting_and_the_variable(url):
     set_up_django()
     with override_settings(INCUMBENT_URL=url, CELERY_INCUMBENT_URL=lazystr(url)):
-        report = django_reports(divide, INCUMBENT_URL=url)
+        report = django_reports(divide, request=RequestFactory().get("/", INCUMBENT_URL=url))
         assert settings.INCUMBENT_URL is url
         assert django_adapter.engine_url() == url
     assert report.count(f"INCUMBENT_URL = '{MASK}'") == 3
@@ -68,7 +69,7 @@ def test_django_hides_copies_of_the_url(url):
 
     set_up_django()
     with override_settings(QUEUES={"default": [url]}, HOME_PAGE="https://example.com:8443/a@b?page=1"):
-        report = django_reports(view, DATABASE_URL=url)
+        report = django_reports(view, request=RequestFactory().get("/", DATABASE_URL=url))
     assert SECRET not in report
     assert "<pre>&#x27;still shown&#x27;</pre>" in report
     assert "HOME_PAGE = 'https://example.com:8443/a@b?page=1'" in report

@@ -9,7 +9,15 @@ from typing import Final
 from incumbent.engines.url import SECRET_OPTIONS
 
 MASK: Final = "********"
-_IN_LOGIN: Final = re.compile(r"(://[^\s/?#:]*:)[^\s/?#]+(?=@)")
+_IN_LOGIN: Final = re.compile(
+    r"""
+    (://[^\s/?#:]*:)  # the user
+    (?!\d+[/?#])      # not a host and its port
+    (?:(?!://)\S)+    # the password, whose special characters may not be escaped
+    (?=@)
+    """,
+    re.VERBOSE,
+)
 _SECRET_NAMES: Final = "|".join(sorted(SECRET_OPTIONS))
 _IN_OPTION: Final = re.compile(rf"([?&](?:\w*password|{_SECRET_NAMES})=)[^\s&]+", re.IGNORECASE)
 
