@@ -19,7 +19,7 @@ from incumbent.contrib import celery as celery_adapter
 from incumbent.contrib import django as django_adapter
 from incumbent.contrib.passwords import MASK
 from incumbent.engines import registry
-from incumbent.errors import IncumbentError, InvalidInput
+from incumbent.errors import InvalidInput
 from tests.contrib.django_project import set_up_django
 from tests.contrib.server import Server
 
@@ -92,11 +92,11 @@ def test_django_hides_the_variables_of_our_frames():
 @pytest.mark.slow
 def test_django_hides_the_variables_of_the_driver(tmp_path):
     def connect():
-        url = f"postgresql://app:{SECRET}@/app?host={tmp_path}"  # a directory without a socket
+        url = f"postgresql://app:{SECRET}@/app?host={tmp_path}&sslmode=wrong"
         asyncio.run(registry.connect(url))
 
-    report = django_reports(connect, IncumbentError)
-    assert "psycopg" in report
+    report = django_reports(connect, InvalidInput)
+    assert "psycopg/connection_async.py" in report
     assert SECRET not in report
 
 
