@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -305,3 +305,22 @@ def test_what_runs_until_it_is_cancelled_ends_with_the_cluster_object(
         assert ends == [LeadershipLost, LeadershipLost, EngineUnavailable, EngineUnavailable]
     with pytest.raises(EngineUnavailable, match="closed"):
         Lock(cluster, "y")
+
+
+def test_a_second_ring_node_with_a_name_gets_its_first_view_when_the_first_has_gone(
+    url: str, other: blocking.Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    second = Ring(other, "r", node="a")
+    owners: list[str | None] = []
+    with blocking.connect(url, ttl=TTL_S) as cluster:
+        first = Ring(cluster, "r", node="a")
+        how_it_ends(first.serve)
+        with closing(first.views()) as views:
+            assert next(views).owner(b"key") == "a"
+        how_it_ends(second.serve)
+        how_it_ends(lambda: owners.extend(view.owner(b"key") for view in second.views()))
+        until(lambda: "another process is running as a" in caplog.text)
+        until(lambda: len(other.election("r").candidates()) == 2)
+        assert owners == []
+    until(lambda: owners)
+    assert set(owners) == {"a"}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Final, Generic, TypeVar
@@ -50,7 +50,26 @@ class PlannedCell(Generic[T]):
 
     async def cells(self) -> AsyncGenerator[Cell, None]:
         """As `values`, with their versions."""
-        context, election, seen = self._context, self._election, Cell(None, 0)
+        seen = Cell(None, 0)
+        async with aclosing(self._follow(self._read)) as cells:
+            async for cell in cells:
+                # Any difference counts, even a lower version: the engine was restored from a backup.
+                if cell.value is not None and cell != seen:
+                    seen = cell
+                    yield cell
+
+    def cells_and_candidates(self) -> AsyncGenerator[tuple[Cell, Roster], None]:
+        """Yield the cell and the election's candidates whenever either may have changed. The candidates are read last."""
+
+        async def read() -> tuple[Cell, Roster]:
+            cell = await self._read()
+            return cell, await self._engine.roster(self._election)
+
+        return self._follow(read)
+
+    async def _follow[R](self, read: Callable[[], Awaitable[R]]) -> AsyncGenerator[R, None]:
+        """Yield the result of `read` now, and whenever the election may have changed."""
+        context, election = self._context, self._election
         backoff = Backoff(context.environment.rng)
         watch: GroupWatch | None = None
         try:
@@ -62,14 +81,11 @@ class PlannedCell(Generic[T]):
                         continue
                     watch = await renewed_watch(watch, context, election, roster.cursor, backoff)
                 # Read after the watch began, so no later write is missed.
-                cell = await read_or_give_up(context, election, self._read)
-                if cell is None:
+                found = await read_or_give_up(context, election, read)
+                if found is None:
                     await backoff.pause()
                     continue
-                # Any difference counts, even a lower version: the engine was restored from a backup.
-                if cell.value is not None and cell != seen:
-                    seen = cell
-                    yield cell
+                yield found
                 await watch.wait(context.outage_s)
         finally:
             if watch is not None:
