@@ -163,6 +163,28 @@ def test_a_machine_that_was_replaced_gets_nothing_when_it_is_switched_on_again(c
         simulate(story, seed=10)
 
 
+def test_a_second_node_with_only_the_same_name_waits_until_the_first_has_crashed(caplog):
+    """P63: without `disk` and `address`, nothing shows that it has the first one's data."""
+
+    async def story(sim):
+        lab = Lab(sim)
+        engine = lab.engine()
+        async with lab.connect(engine) as one, lab.connect() as two:
+            first, second = (partitions_of(each, "a", replicas=1, minimum=1) for each in (one, two))
+            async with first.join():
+                await until(lambda: led_by([first], 0))
+                before = led_by([first], 0)
+                async with second.join():
+                    await asyncio.sleep(3 * TTL_S)
+                    assert led_by([first, second], 0) == before
+                    assert caplog.text.count("running as a;") == 1
+                    cut(engine)
+                    await until(lambda: led_by([second], 0))
+                    assert led_by([first], 0) == []
+
+    simulate(story, seed=12)
+
+
 def test_a_node_that_slept_wakes_to_the_newest_table():
     """P62: many tables were written meanwhile, and only the last one is kept. Until the node has that one it leads nothing."""
 
