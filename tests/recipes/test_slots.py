@@ -109,6 +109,13 @@ def test_copies_lie_in_other_zones():
     assert len(view.copies(b"1", 9)) == 3
 
 
+def test_a_killed_process_and_its_replacement_count_as_one_copy():
+    servers = {"1": "a", "2": "b", "3": "a"}
+    view = settled(SlotView(), {id_: SlotNode(id_, name, f"{name}:1") for id_, name in servers.items()})
+    for key in (b"1", b"2", b"3", b"4", b"5"):
+        assert sorted(node.address for node in view.copies(key, 3)) == ["a:1", "b:1"]
+
+
 def test_a_view_is_stored_and_read():
     view = settled(SlotView(), nodes_of("a", "b", address="10.0.0.7:1"))
     assert decode_slots(encode_slots(view)) == view

@@ -98,13 +98,20 @@ class SlotView(msgspec.Struct, frozen=True, kw_only=True):
         rest = sorted(
             (node for node in self.nodes.values() if node != first), key=lambda node: _draw(key, node.name)
         )
-        chosen, zones = [first], {first.zone}
+        chosen = {_server_of(first): first}
+        zones = {first.zone}
         for other_zone in (True, False):
             for node in rest:
-                if len(chosen) < count and node not in chosen and (node.zone not in zones) == other_zone:
-                    chosen.append(node)
+                is_new = _server_of(node) not in chosen
+                if len(chosen) < count and is_new and (node.zone not in zones) == other_zone:
+                    chosen[_server_of(node)] = node
                     zones.add(node.zone)
-        return tuple(chosen[:count])
+        return tuple(chosen.values())[:count]
+
+
+def _server_of(node: SlotNode) -> tuple[str, str]:
+    """Equal for a killed process and its replacement, which are both nodes until the first one's session ends."""
+    return node.name, node.address or node.id
 
 
 def plan(
@@ -169,7 +176,7 @@ def _shares(nodes: Mapping[str, SlotNode], slots: int) -> dict[str, int]:
     sharing = dict[tuple[str, str], str]()
     for id_, node in nodes.items():
         # A process that replaces a killed one waits for that one's slots, instead of taking those of the others.
-        sharing.setdefault((node.name, node.address or id_), id_)
+        sharing.setdefault(_server_of(node), id_)
     total = sum(nodes[id_].weight for id_ in sharing.values())
     shares = dict.fromkeys(nodes, 0)
     given = 0
