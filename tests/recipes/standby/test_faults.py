@@ -24,6 +24,7 @@ from incumbent.recipes.standby.streams import FrameStream
 from tests.engines.stranger import StrangerEngine, StrangerStore
 from tests.leadership.lab import cut, mend
 from tests.recipes.standby.replicas import Replicas, Total, running, steady
+from tests.releases.processes import background
 
 pytestmark = pytest.mark.slow
 TTL_S = 1.0
@@ -295,6 +296,22 @@ async def test_a_second_replica_with_the_name_of_a_living_one_is_refused(is_copy
             await asyncio.wait((serving,))
         assert caplog.text.count("unique name") == 1
         assert replicas.standbys[replicas.active]._known.in_sync == in_sync
+
+
+async def test_a_second_replica_with_the_name_of_the_active_one_never_leads_without_its_records(tmp_path):
+    async with running(tmp_path, "") as replicas, replicas.connect("c") as cluster:
+        await replicas.start_in_order("ab")
+        assert await replicas.send(b"1") == 1
+        second = Standby(
+            cluster, "total", node="a", listen="127.0.0.1:0", directory=tmp_path / "second", machine=Total()
+        )
+        async with background(second.serve()):
+            await replicas.until(lambda: second._known.leader == "a")
+            assert await replicas.send(b"2") == 3
+            await replicas.stop("a")
+            await replicas.in_sync("a", "b")
+            assert replicas.active == "b"
+            assert await replicas.send(b"3") == 6
 
 
 async def test_one_replica_too_many_is_refused(tmp_path, caplog, monkeypatch):
