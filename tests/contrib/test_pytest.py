@@ -6,8 +6,12 @@ import asyncio
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from datetime import UTC, datetime
+from functools import partial
 
+import freezegun
 import pytest
+import time_machine
 
 import incumbent
 from incumbent.contrib.pytest import election_engine
@@ -74,3 +78,25 @@ async def test_without_the_fixture_there_is_no_such_engine() -> None:
     with pytest.raises(incumbent.InvalidInput, match="'memory' is not a known engine"):
         async with incumbent.connect("memory://x"):
             pass
+
+
+def token_of_a_test(skipped_s: float = 0.0) -> int:
+    """The last token of a test that has its own engine."""
+    with pytest.MonkeyPatch.context() as patch, contextmanager(election_engine.__wrapped__)(patch) as engine:
+        engine.pass_time(skipped_s)
+        with incumbent.Client(engine.url) as client, client.lock("report") as term:
+            return term.token
+
+
+@pytest.mark.parametrize("freeze", [freezegun.freeze_time, partial(time_machine.travel, tick=False)])
+def test_tokens_rise_from_test_to_test_whatever_they_do_to_the_clock(freeze) -> None:
+    tokens = [token_of_a_test(), token_of_a_test(skipped_s=3600), token_of_a_test()]
+    for year in (2100, 2001, 2001):
+        with freeze(datetime(year, 1, 1, tzinfo=UTC)):
+            tokens.append(token_of_a_test())
+    tokens.append(token_of_a_test())
+    assert tokens == sorted(set(tokens))
+
+
+def test_tokens_start_at_the_time_so_that_they_rise_from_run_to_run_and_after_a_reboot() -> None:
+    assert token_of_a_test() / 1e6 == pytest.approx(time.time(), abs=60)

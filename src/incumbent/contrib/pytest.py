@@ -28,7 +28,7 @@ __all__ = ["election_engine"]
 def election_engine(monkeypatch: pytest.MonkeyPatch) -> Iterator[memory.MemoryEngine]:
     """Provide an engine for this test only. Pass it your client with ``redirect(client)``, or connect to its `url`.
 
-    It can inject these faults:
+    Its tokens are higher than those of earlier tests. It can inject these faults:
 
     - ``pass_time(duration)`` advances the clock, as if the whole process had been paused.
     - ``end_leases()`` ends every client's session, and with it any leadership.

@@ -32,6 +32,7 @@ from incumbent.kv.api import (
 )
 from incumbent.kv.machine import Machine
 from incumbent.ports import Clock
+from incumbent.system import native
 from incumbent.system.clock import BoottimeClock, Deadlines
 from incumbent.system.unmocked import sleep
 from incumbent.voter.loop.watches import Watches
@@ -39,6 +40,9 @@ from incumbent.voter.loop.watches import Watches
 SCHEME: Final = "memory"
 ONLY_TERM: Final = Term(1)
 NS_PER_S: Final = 1_000_000_000
+NS_PER_US: Final = 1_000
+BOOTED_AT_NS: Final = native.time.time_ns() - BoottimeClock().now_ns()
+"""The wall clock at the boot. It is read on import, because time-machine can change even `native.time` in a test."""
 
 
 class MemoryEngine:
@@ -49,6 +53,8 @@ class MemoryEngine:
         self._real: Final[Clock] = BoottimeClock()
         self._skipped_ns = 0
         self._machine = Machine()
+        # A test database outlives this engine, and its fences remember the tokens of earlier tests and runs.
+        self._machine.raise_revision(Revision((BOOTED_AT_NS + self._real.now_ns()) // NS_PER_US))
         self._lock = threading.RLock()  # clients of several event loops share the machine
         self._links = list[_MemoryLink]()
         self._redirects = ExitStack()
