@@ -236,7 +236,7 @@ async def test_remove_restores_the_spare_replica_of_partitions(tmp_path, url):
 async def test_bump_gives_a_sequence_more_numbers(one):
     async def number():
         async with client.election("e").campaign() as term:
-            return await Sequence(client, "e", "ids").next(term)
+            return await Sequence(client, "e", "ids", use_clock=False).next(term)
 
     async with opened(url_of(one)) as engine, incumbent.connect(url_of(one), guardian=False) as client:
         await engine.write_cells(

@@ -41,7 +41,7 @@ async def move(old, new):
 
     async with incumbent.connect(old, ttl=9, guardian=False) as before, asyncio.TaskGroup() as tasks:
         async with before.election("jobs", candidate="old-leader").campaign() as last:
-            number = await Sequence(before, "jobs", "ids").next(last)
+            number = await Sequence(before, "jobs", "ids", use_clock=False).next(last)
             await step(pause)
             waiting = tasks.create_task(forgotten())
             values["TOKEN"] = re.search(r"token\D+(\d+)", await step(read))[1]
@@ -55,7 +55,7 @@ async def move(old, new):
         ):
             assert first.token > await new_token(old)
             assert first.token > last.token
-            assert await Sequence(after, "jobs", "ids").next(first) > number
+            assert await Sequence(after, "jobs", "ids", use_clock=False).next(first) > number
         waiting.cancel()
 
 

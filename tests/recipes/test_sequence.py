@@ -26,8 +26,9 @@ def as_leader(work):
     simulate(scenario, seed=1)
 
 
+@pytest.mark.parametrize("use_clock", [False, True])
 @pytest.mark.parametrize(("seed", "block"), [(0, 1), (1, 50), (2, 10_000)])
-def test_numbers_rise_through_partitions_and_lost_responses(seed, block):
+def test_numbers_rise_through_partitions_and_lost_responses(seed, block, use_clock):
     async def scenario(sim):
         lab, issued = Lab(sim), []
 
@@ -38,7 +39,7 @@ def test_numbers_rise_through_partitions_and_lost_responses(seed, block):
         async def node(engine):
             engine.on_reply = lose
             async with lab.connect(engine) as cluster:
-                ids = Sequence(cluster, "e", "ids", block=block)
+                ids = Sequence(cluster, "e", "ids", block=block, use_clock=use_clock)
 
                 async def issue(term):
                     while True:
@@ -75,7 +76,7 @@ def test_concurrent_callers_and_objects_get_different_numbers():
 def test_a_higher_above_applies_to_a_stored_sequence_until_63_bits_are_used():
     async def work(cluster, term, _):
         for above in (0, 10**6, 2**62, 2**63 - 1000):
-            ids = Sequence(cluster, "e", "ids", above=above, block=100)
+            ids = Sequence(cluster, "e", "ids", above=above, block=100, use_clock=False)
             assert await ids.next(term) > above
         with pytest.raises(Unsupported, match="63 bits"):
             while True:
@@ -97,7 +98,7 @@ def test_numbers_that_could_be_repeated_later_are_not_issued(declared, last, mes
         monkeypatch.setattr(StrangerEngine, "guarantees", replace(engine.guarantees, **declared))
         await engine.write_cells("e", [CellWrite("incumbent-sequence/ids", b"%d 0" % last, None)], None)
         with pytest.raises(Unsupported, match=message):
-            await Sequence(cluster, "e", "ids").next(term)
+            await Sequence(cluster, "e", "ids", use_clock=False).next(term)
 
     as_leader(work)
 

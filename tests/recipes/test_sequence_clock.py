@@ -1,4 +1,4 @@
-"""`Sequence(use_clock=True)` with lost cells, wrong clocks and processes without the option, in simulated time."""
+"""`Sequence` with lost cells, wrong clocks and processes that have `use_clock=False`, in simulated time."""
 
 import asyncio
 from dataclasses import replace
@@ -27,7 +27,7 @@ class Hosts(Lab):
     async def issue(self, count=3, **options):
         """The numbers of a new process."""
         async with self.connect() as cluster, cluster.election("e").campaign() as term:
-            ids = Sequence(cluster, "e", "ids", **{"use_clock": True} | options)
+            ids = Sequence(cluster, "e", "ids", **options)
             return [await ids.next(term) for _ in range(count)]
 
     async def stored(self):
@@ -61,7 +61,7 @@ def test_numbers_rise_after_the_cell_is_deleted_or_restored(above):
     on_hosts(scenario)
 
 
-def test_numbers_stay_small_without_the_option():
+def test_numbers_stay_small_without_the_clock():
     async def scenario(hosts):
         assert max(await hosts.issue(use_clock=False)) < 100
         assert 10**15 < min(await hosts.issue()) < 2**53
@@ -114,7 +114,8 @@ def test_numbers_rise_with_a_wrong_clock_and_processes_without_the_option(
 def test_numbers_beyond_63_bits_are_not_issued():
     async def scenario(hosts):
         assert max(await hosts.issue(above=2**63 - 2**54)) < 2**63
-        with pytest.raises(Unsupported, match="63 bits"):
+        with pytest.raises(Unsupported, match="63 bits.*pass use_clock=False"):
             await hosts.issue(above=2**63 - 2**53)
+        assert min(await hosts.issue(above=2**63 - 2**53, use_clock=False)) > 2**63 - 2**53
 
     on_hosts(scenario)

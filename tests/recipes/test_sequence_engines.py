@@ -50,12 +50,12 @@ sys.exit(os.waitstatus_to_exitcode(status))
 
 
 async def issue(url, above=0):
-    """Return the first and last number of a new leader."""
+    """Return the first and last number of a new leader. The clock would hide whether the tokens keep them rising."""
     async with (
         incumbent.connect(url, ttl=4, guardian=False) as cluster,
         cluster.election("e").campaign() as term,
     ):
-        ids = Sequence(cluster, "e", "ids", above=above, block=500)
+        ids = Sequence(cluster, "e", "ids", above=above, block=500, use_clock=False)
         numbers = [await ids.next(term) for _ in range(2000)]
         return numbers[0], numbers[-1]
 

@@ -28,6 +28,7 @@ from tests.servers.postgres import STANDBY, postgres
 from tests.servers.redis import redis
 
 ENGINES = [one if one == "local" else pytest.param(one, marks=pytest.mark.long) for one in EVERY]
+WITHOUT_CLOCK = {"use_clock": False}  # the clock would hide whether the steps work
 
 
 def assert_rising(terms):
@@ -39,13 +40,13 @@ async def lose_twice(url, lose):
     """The second loss also undoes the bump that followed the first."""
     page = (ROOT / "docs/operations/recovery.md").read_text()
     (step,) = re.findall(r"\$ incumbent (engine bump URL.*)", page)
-    terms = [await issue(url)]
+    terms = [await issue(url, WITHOUT_CLOCK)]
     for _ in range(2):
-        terms.append(await issue(url))
+        terms.append(await issue(url, WITHOUT_CLOCK))
         await lose()
         values = {"URL": url, "TOKEN": terms[-1][0]}
         await command(*(values.get(word, word) for word in shlex.split(step)))
-        terms.append(await issue(url))
+        terms.append(await issue(url, WITHOUT_CLOCK))
     assert_rising(terms)
 
 
@@ -62,7 +63,7 @@ async def kubernetes(directory):
 @pytest.mark.slow
 async def test_tokens_and_numbers_rise_when_a_postgresql_dump_is_restored_twice():
     with postgres(fsync="off") as server:
-        await issue(url := server.url())
+        await issue(url := server.url(), WITHOUT_CLOCK)
         server.run("pg_dump", "-Fc", "-f", dump := str(server.home.path / "dump"), url)
         await lose_twice(url, in_thread(server.run, "pg_restore", "--clean", "-d", url, dump))
 
@@ -78,7 +79,7 @@ async def test_tokens_and_numbers_rise_when_a_postgresql_schema_is_dropped_twice
 @pytest.mark.timeout(180)
 async def test_tokens_and_numbers_rise_when_a_mysql_table_is_restored_emptied_or_dropped_twice():
     with mysql() as server:
-        await issue(url := server.url())
+        await issue(url := server.url(), WITHOUT_CLOCK)
         await lose_twice(url, in_thread(server.restore, server.dump()))
         for verb in ("TRUNCATE", "DROP"):
             await lose_twice(url, in_thread(server.ask, f"{verb} TABLE incumbent_records"))
@@ -88,7 +89,7 @@ async def test_tokens_and_numbers_rise_when_a_mysql_table_is_restored_emptied_or
 @pytest.mark.long
 async def test_tokens_and_numbers_rise_when_an_etcd_snapshot_is_restored_twice(tmp_path):
     with serving(tmp_path) as service:
-        await issue(url := service.url())
+        await issue(url := service.url(), WITHOUT_CLOCK)
         backup = etcd.save(service, tmp_path / "backup")
         await lose_twice(url, in_thread(etcd.replace, service, tmp_path, backup))
 
@@ -111,7 +112,7 @@ async def test_tokens_and_numbers_rise_when_a_directory_is_deleted_or_restored_t
             shutil.copytree(tmp_path / "copy", tmp_path / "e")
         monkeypatch.setattr("incumbent.engines.local.directory._floors", {})  # as in a new process
 
-    await issue(url := f"local://{tmp_path}/e")
+    await issue(url := f"local://{tmp_path}/e", WITHOUT_CLOCK)
     shutil.copytree(tmp_path / "e", tmp_path / "copy")
     await lose_twice(url, lose)
 
@@ -131,9 +132,9 @@ async def test_tokens_and_numbers_rise_when_leases_are_deleted_twice(tmp_path, n
 @pytest.mark.slow
 async def test_the_clock_keeps_numbers_rising_after_a_deleted_lease_without_a_bump(tmp_path):
     async with kubernetes(tmp_path) as (store, url):
-        before = await issue(url, {"use_clock": True})
+        before = await issue(url)
         store.delete("default", "e", {})
-        assert_rising([before, await issue(url, {"use_clock": True})])
+        assert_rising([before, await issue(url)])
 
 
 @pytest.mark.slow
@@ -145,10 +146,10 @@ def test_the_clock_keeps_numbers_rising_after_a_lost_cell_up_to_the_last_incarna
         for above in (0, 126 << 56):
             if above:
                 await registry.bump(url, above)
-            terms.append(await issue(url, {"use_clock": True}))
+            terms.append(await issue(url))
             async with opened(url) as opened_engine:
                 await opened_engine.write_cells("e", [CellWrite("incumbent-sequence/ids", None, None)], None)
-            terms.append(await issue(url, {"use_clock": True}))
+            terms.append(await issue(url))
         assert_rising(terms)
         assert 127 << 56 < terms[-1][-1] < 2**63
 
@@ -164,13 +165,25 @@ async def test_the_previous_release_continues_a_sequence_that_uses_the_clock_thr
     with postgres(standby="asynchronous", fsync="off") as server:
         url, promoted = (f"{one}?standby=asynchronous" for one in (server.url(), server.url(STANDBY)))
         async with worker(released_env(PREVIOUS)) as old:
-            terms = [await old(issue, url), await issue(url, {"use_clock": True})]
+            terms = [await old(issue, url), await issue(url)]
             terms.append(await old(issue, url))
             server.until_replicated()
             server.part()
             server.promote()
-            terms.append(await issue(url, {"use_clock": True}))
-            terms += [await old(issue, promoted), await issue(promoted, {"use_clock": True})]
+            terms.append(await issue(url))
+            terms += [await old(issue, promoted), await issue(promoted)]
+    assert_rising(terms)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("above", [0, 2**60])
+async def test_the_previous_release_and_this_one_alternate_with_their_defaults(tmp_path, above):
+    url = f"local://{tmp_path}/e"
+    terms = []
+    async with worker(released_env(PREVIOUS)) as old:
+        for _ in range(2):
+            terms.append(await old(issue, url, {"above": above}))
+            terms.append(await issue(url, {"above": above}))
     assert_rising(terms)
 
 
@@ -179,7 +192,7 @@ def test_a_blocking_sequence_uses_the_clock(tmp_path):
         incumbent.blocking.connect(f"local://{tmp_path}/e") as cluster,
         cluster.election("e").campaign() as term,
     ):
-        assert blocking.Sequence(cluster, "e", "ids", use_clock=True).next(term) > term.token + 10**15
+        assert blocking.Sequence(cluster, "e", "ids").next(term) > term.token + 10**15
 
 
 @pytest.mark.slow

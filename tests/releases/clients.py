@@ -18,7 +18,7 @@ async def next_numbers(directory, use_clock):
         cluster.election("numbers").campaign() as term,
     ):
         for name, above in extensions.OFFSETS.items():
-            options = {"above": above, "use_clock": True} if use_clock else {}
+            options = {"above": above, "use_clock": True} if use_clock else {"use_clock": False}
             numbers[name] = await recipes.Sequence(cluster, "numbers", name, block=1, **options).next(term)
     return numbers
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import shutil
 from contextlib import aclosing
 from pathlib import Path
@@ -25,12 +26,20 @@ SHARDED_KEYS = ("AAPL", "MSFT", "NVDA", "SAP", "Zürich")
 FORMER_MYSQL_UUID = "00000000-0000-4000-8000-000000000002"
 
 
+def without_clock():
+    """The options for a sequence that only its cell keeps high. 0.5.0 has no clock."""
+    has_clock = "use_clock" in inspect.signature(recipes.Sequence).parameters
+    return {"use_clock": False} if has_clock else {}
+
+
 async def write_values(url):
     """Set a value, and use two sequences. Returns the last number of each one's block."""
     async with workloads.connect(url) as cluster, cluster.election(VALUES, fenced=True).campaign() as term:
         await recipes.LeaderValue(cluster, VALUES, "settings").set(term, VALUE)
         return {
-            name: await recipes.Sequence(cluster, VALUES, name, above=above, block=BLOCK).next(term)
+            name: await recipes.Sequence(
+                cluster, VALUES, name, above=above, block=BLOCK, **without_clock()
+            ).next(term)
             + BLOCK
             - 1
             for name, above in OFFSETS.items()
@@ -42,7 +51,7 @@ async def check_values(url, numbers):
     async with workloads.connect(url) as cluster, cluster.election(VALUES, fenced=True).campaign() as term:
         assert await recipes.LeaderValue(cluster, VALUES, "settings").get() == VALUE
         for name, offset in OFFSETS.items():
-            number = await recipes.Sequence(cluster, VALUES, name, block=1).next(term)
+            number = await recipes.Sequence(cluster, VALUES, name, block=1, **without_clock()).next(term)
             assert number > numbers[name]
             cell = await cluster.engine.read_cell(VALUES, f"incumbent-sequence/{name}")
             assert cell.value == b"%d %d" % (number, offset)

@@ -231,7 +231,7 @@ class Sequence(BlockingRecipe[sequence.Sequence]):
 
     def __init__(
         self, cluster: Cluster, election: str, name: str, *, above: int = 0, block: int = 10_000,
-        use_clock: bool = False,
+        use_clock: bool = True,
     ) -> None:  # fmt: skip
         super().__init__(
             cluster,
@@ -282,7 +282,7 @@ class Ring(BlockingRecipe[ring.Ring]):
         )
 
     def views(self) -> Generator[View, None, None]:
-        """Yield the current view, if there is one, then block until each newer one. Rapid changes are merged.
+        """Yield the current view, if there is one, then block until each newer one. See `incumbent.recipes.Ring.views`.
 
         Raises InvalidInput if the engine holds something other than a view, and EngineUnavailable when the cluster object is
         closed.

@@ -3,8 +3,8 @@
 A new process can't tell that a restore or a promotion has set the cell back. Both make tokens leap, however.
 So every block starts above its term's token, and ends below the token that such a leap would reach.
 
-`use_clock` also covers a loss without a leap, by moving the cell's offset with the wall clock. Every process adds the
-stored offset to its token, so those without the option continue above such numbers.
+To also cover a loss without a leap, the cell's offset moves with the wall clock. Every process adds the stored offset to
+its token, so those with ``use_clock=False``, the default up to 0.8.0, continue above such numbers.
 
 The cell `incumbent-sequence/NAME` holds the last reserved number and the offset, in decimal with a space between them.
 Releases before 0.5.0 don't use it, and their `prune --include-data` can delete it. With `use_clock` (since 0.6.0), the offset
@@ -52,12 +52,13 @@ class Sequence:
         above: All numbers are greater than this. You can raise it later, but don't lower it.
         block: How many numbers each write to the engine reserves, at most 1,000,000.
         use_clock: Add the wall clock in microseconds, so that the numbers also rise after the engine has
-            lost the sequence. They then have at least 16 digits, and you get up to a million a second.
+            lost the sequence. They have at least 16 digits, and you get up to a million a second. False
+            removes that protection and the limit on the rate. It doesn't lower a stored sequence.
     """
 
     def __init__(
         self, cluster: Cluster, election: str, name: str, *, above: int = 0, block: int = 10_000,
-        use_clock: bool = False,
+        use_clock: bool = True,
     ) -> None:  # fmt: skip
         for field, value, least, most in (("above", above, 0, NUMBER_MAX), ("block", block, 1, BLOCK_MAX)):
             if type(value) is not int or not least <= value <= most:
@@ -117,9 +118,15 @@ class Sequence:
         last = max(last, self._last, offset + token) + self._block
         limit = token | TOKEN_NATIVE_MAX if guarantees.linearizable else token + PROMOTION_LEAP_MIN
         if last > min(offset + limit, NUMBER_MAX):
-            fix = "they must fit 63 bits" if last > NUMBER_MAX else "run `incumbent engine bump` to get more"
-            raise Unsupported(f"sequence {self._name}: the numbers are used up; {fix}")
+            raise Unsupported(f"sequence {self._name}: the numbers are used up; {self._fix_for(last)}")
         return b"%d %d" % (last, offset)
+
+    def _fix_for(self, last: int) -> str:
+        if last <= NUMBER_MAX:
+            return "run `incumbent engine bump` to get more"
+        if self._use_clock and self._above > NUMBER_MAX - CLOCK_RANGE_US:
+            return "they must fit 63 bits, and `above` leaves no room for the clock, so pass use_clock=False"
+        return "they must fit 63 bits"
 
     def _with_time(self, offset: int) -> int:
         now_us = min(self._context.environment.wall_ms() * 1000, CLOCK_RANGE_US - 1)
