@@ -89,6 +89,18 @@ RECIPES: Final[tuple[Mutant, ...]] = (
         (suite("tests/recipes/test_slots.py::test_a_killed_process_and_its_replacement_count_as_one_copy"),),
     ),
     Mutant(
+        "a standby continues with outputs that are not deterministic",
+        "recipes/standby/divergence.py",
+        "await self._stop_when_dispensable(state, siblings)",
+        "state.outputs.is_enabled = False; state.outputs.differs = 0; state.on_compared()",
+        (
+            suite(
+                "tests/recipes/standby/test_changed_code.py::test_code_that_is_not_deterministic_stops_until_that_is_accepted"
+            ),
+        ),
+        promises=("P69",),
+    ),
+    Mutant(
         "sequence: the clock is off by default",
         "recipes/sequence.py",
         "use_clock: bool = True",

@@ -30,7 +30,7 @@ STOP_SNAPSHOTS = (
     mutant(
         "the last second before a stop is not compared",
         "replica",
-        "self.outputs.expect(stopped.start, stopped.end, stopped.crc, stopped.code)",
+        "self.outputs.expect(stopped.start, stopped.end, stopped.crc)",
         "pass",
         "changed_rules_do_not_rewrite_the_last_second_before_a_stop",
     ),

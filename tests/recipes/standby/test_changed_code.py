@@ -7,7 +7,6 @@ import json
 import os
 import shutil
 import sys
-import time
 import types
 import zlib
 
@@ -45,9 +44,10 @@ class Random(Total):
         return [*super().apply(order, at_ms), os.urandom(4)]
 
 
-class Stamped(Total):
+class RandomBonus(Total):
     def apply(self, order, at_ms):
-        return [*super().apply(order, at_ms), b"%d" % time.time()]
+        self.total += int.from_bytes(os.urandom(8))
+        return super().apply(order, at_ms)
 
 
 class RandomWithPartialLoad(Random):
@@ -216,30 +216,21 @@ async def test_random_outputs_survive_snapshots_and_a_restart_once_they_are_acce
         assert await replicas.send(b"1") == 40
 
 
-@pytest.mark.parametrize("machine", [Random, Stamped])
-@pytest.mark.parametrize("names", ["a", "abc"])
-async def test_unchanged_code_that_is_not_deterministic_keeps_serving_with_a_warning(
-    tmp_path, caplog, names, machine
-):
-    async with steady(tmp_path, "", minimum=min(2, len(names)), snapshot_every=20) as replicas:
-        await replicas.start_in_order(names, machine)
+async def test_code_that_is_not_deterministic_stops_until_that_is_accepted(tmp_path):
+    """P69. Its replay gives another total than the acknowledged one."""
+    async with steady(tmp_path, "", minimum=1) as replicas:
+        replicas.start("a", RandomBonus())
         await replicas.send(b"1")
         await confirmed(replicas)
-        await asyncio.sleep(1)  # for another timestamp
-        await replicas.stop_all()
-        for name in names:
-            replicas.start(name, machine())
-        for total in range(2, 20):
-            assert await replicas.send(b"1") == total
-        await replicas.in_sync(*names)
-        await replicas.stop(leader := replicas.active)
-        replicas.start(leader, machine())
-        assert await replicas.send(b"1") == 20
-        assert "the state machine is not deterministic" in caplog.text
+        await replicas.stop("a")
+        replicas.start("a", RandomBonus())
+        await stops(replicas, "a")
+        replicas.start("a", RandomBonus(), accept_changed_outputs=True)
+        assert await replicas.send(b"1") == replicas.machines["a"].total
 
 
-async def test_shards_that_are_not_deterministic_survive_a_failover(tmp_path):
-    options = {"minimum": 2, "shards": 3, "machine": Random}
+async def test_shards_whose_random_outputs_are_accepted_survive_a_failover(tmp_path):
+    options = {"minimum": 2, "shards": 3, "machine": Random, "accept_changed_outputs": True}
     async with steady(tmp_path, kind=Nodes, **options) as nodes, nodes.client(shards=3) as client:
         await nodes.leading(a=1, b=1, c=1)
         keys = {client.shard_of(f"S{number}"): f"S{number}" for number in range(30)}.values()
@@ -251,7 +242,7 @@ async def test_shards_that_are_not_deterministic_survive_a_failover(tmp_path):
 
 
 @pytest.mark.parametrize("case", ["a change adds random outputs", "a setting has changed", "load is partial"])
-async def test_other_differences_are_not_taken_for_code_that_was_never_deterministic(tmp_path, case):
+async def test_other_causes_of_different_outputs_stop_a_replica(tmp_path, case):
     """P69."""
     before, after = {
         "a change adds random outputs": (Total(), Random()),

@@ -109,7 +109,6 @@ class Pickling(Total):
 def short_waits(monkeypatch):
     monkeypatch.setattr(rejections, "CONFIRM_S", 0.05)
     monkeypatch.setattr(divergence, "COMPARE_S", 0.2)
-    monkeypatch.setattr(divergence, "REPLAYS_APART_S", 0)
 
 
 async def request(replicas, *orders):

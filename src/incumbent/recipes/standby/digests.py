@@ -17,7 +17,7 @@ import msgspec
 DIGESTS_KEPT_MAX: Final = 64
 CHECKSUM: Final = struct.Struct("<QII")
 """The data of an APPLIED record: a snapshot position, the CRC-32 of the outputs since then, and `code_checksum`.
-A record need not have it, and releases before 0.6.0 ignore it."""
+A record need not have it, and releases before 0.6.0 ignore it. Releases after 0.8.0 ignore its `code_checksum`."""
 
 _MACHINE_FIELD: Final = 3
 _SEQUENCER_FIELDS: Final = 6
@@ -41,9 +41,9 @@ class OutputComparison:
     """Compares this replica's outputs with those that a leader has acknowledged."""
 
     def __init__(self, start: int) -> None:
-        self.pending: list[tuple[int, int, int, int]] = []  # a heap of checksums: end, start, CRC and code
+        self.pending: list[tuple[int, int, int]] = []  # a heap of checksums: end, start and CRC
         self.differs = 0  # the end of the first one that did not match
-        self.code = self.leaders_code = 0  # `code_checksum` here, and of the leader that wrote that one
+        self.code = 0  # this replica's `code_checksum`
         self.is_enabled = True
         self.restart(start)
 
@@ -51,15 +51,16 @@ class OutputComparison:
         self.start = start  # the last snapshot position that was passed
         self.crcs = array("I", crcs)  # of the outputs since then, after each record
 
-    def expect(self, start: int, end: int, crc: int, code: int) -> None:
+    def expect(self, start: int, end: int, crc: int) -> None:
         if self.is_enabled and not self.differs:
-            heappush(self.pending, (end, start, crc, code))
+            heappush(self.pending, (end, start, crc))
 
     def compare(self) -> None:
         while self.pending and self.pending[0][0] < self.start + len(self.crcs):
-            end, start, crc, code = heappop(self.pending)
+            end, start, crc = heappop(self.pending)
             if start == self.start <= end and self.crcs[end - start] != crc:
-                self.pending, self.differs, self.leaders_code = [], end, code
+                self.pending = []
+                self.differs = end
 
 
 class DigestComparison:

@@ -2,11 +2,10 @@
 
 It no longer applies records or leads. Then the first of these that holds decides:
 
-1. Its source is unchanged, and two replays differ from each other. It stops comparing outputs.
-2. Its source is unchanged since its last stop, and a replay gives the state that it had then. So only past outputs
+1. Its source is unchanged since its last stop, and a replay gives the state that it had then. So only past outputs
    differ, as when they quote a dependency's error. It continues from the snapshot of that stop, which has the original
    outputs and their checksums. It is then the replica that it would be if it had never stopped.
-3. It stops, and keeps its journal. The leader's code may be the wrong one, so it stores records while others need it.
+2. It stops, and keeps its journal. The leader's code may be the wrong one, so it stores records while others need it.
 """
 
 from __future__ import annotations
@@ -14,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
-from zlib import crc32
 
 from msgspec.structs import replace
 
@@ -34,8 +32,6 @@ logger = get_logger("incumbent.standby")
 
 COMPARE_S: Final = 2.0
 """How long a replica whose outputs differ gives the others to compare theirs."""
-REPLAYS_APART_S: Final = 1.0
-"""Long enough to change a timestamp in whole seconds."""
 _ADVICE: Final = (
     "The cause can be an update of a dependency or of Python, if an output quotes their error messages, or a change "
     "of apply(). No data is lost: return to the former code and versions. Then change apply() only with a new "
@@ -43,21 +39,10 @@ _ADVICE: Final = (
     "are wanted, restart all replicas with accept_changed_outputs=True"
 )
 OUTPUTS_DIFFER: Final = f"this replica's outputs differ from those that were acknowledged. {_ADVICE}"
-NOT_DETERMINISTIC: Final = (
-    "the state machine is not deterministic: two replays gave different outputs. This replica no longer compares "
-    "them, so its results may differ from the acknowledged ones. Find the cause with check_state_machine"
-)
 ONLY_OUTPUTS_CHANGED: Final = (
     "a replay gave the same state but other outputs, as after an update of a dependency or of Python. This replica "
     "continues from the snapshot of its last stop, which has the original outputs. Use fixed texts for errors"
 )
-
-
-class _Replay(NamedTuple):
-    """CRCs of the state that a replay began with, and of its outputs."""
-
-    loaded: int
-    outputs: int
 
 
 class OriginalSnapshot(NamedTuple):
@@ -102,14 +87,10 @@ class DivergenceHandler:
             while True:
                 while not state.outputs.differs:
                     await self._changed()
-                if await _is_not_deterministic(state):
-                    logger.warning("standby %s: %s", self._name, NOT_DETERMINISTIC)
-                    state.stop_comparing()
-                elif stopped is not None and (original := await _original_of(state, stopped)):
+                if stopped is not None and (original := await _original_of(state, stopped)):
                     logger.warning("standby %s: %s", self._name, ONLY_OUTPUTS_CHANGED)
                     raise ReplayUnusable(original)
-                else:
-                    await self._stop_when_dispensable(state, siblings)
+                await self._stop_when_dispensable(state, siblings)
         finally:
             self._state = None
 
@@ -161,22 +142,6 @@ class DivergenceHandler:
             await engine.write_cells(group, [write], None)
 
 
-async def _is_not_deterministic(state: ReplicaState) -> bool:
-    """Whether the code that acknowledged the outputs is this code, and two replays of it differ.
-
-    Neither is enough alone: `code_checksum` misses some changes, and a change may add a timestamp.
-    """
-    outputs = state.outputs
-    end = outputs.differs
-    if not outputs.code or outputs.code != outputs.leaders_code:
-        return False
-    async with state.trying_replays():
-        first = await _replay(state, end)
-        await sleep(REPLAYS_APART_S)
-        second = await _replay(state, end)
-    return first.loaded == second.loaded and first.outputs != second.outputs  # `load` may leave old state
-
-
 async def _original_of(state: ReplicaState, stopped: FoundSnapshot) -> OriginalSnapshot | None:
     """The snapshot of the last stop, if it covers the difference and nothing suggests changed rules."""
     outputs = state.outputs
@@ -198,11 +163,8 @@ async def _original_of(state: ReplicaState, stopped: FoundSnapshot) -> OriginalS
     return OriginalSnapshot(end, stopped.epoch, snapshot)
 
 
-async def _replay(state: ReplicaState, end: int) -> _Replay:
+async def _replay(state: ReplicaState, end: int) -> None:
     await state.rewind()
-    loaded = crc32(await state.call_machine(state.sequencer.dump))
-    crc = 0
     for offset in range(state.applied, end):
-        crc = crc32(b"".join(state.try_record(offset)), crc)
+        state.try_record(offset)
         await sleep(0)
-    return _Replay(loaded, crc)

@@ -129,7 +129,7 @@ class PassiveReplica:
             case ReplicaDigest():
                 self._state.compare_states(frame.end, frame.crc, is_ours=False)
             case OutputsDigest():
-                self._state.outputs.expect(frame.start, frame.end, frame.crc, frame.code)
+                self._state.outputs.expect(frame.start, frame.end, frame.crc)
                 self._state.commit(follower.committed, is_latest=False)
             case DialReport():
                 self._state.is_reachable = frame.reached

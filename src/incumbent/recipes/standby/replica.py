@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any, Final, NamedTuple
 from zlib import crc32
@@ -135,7 +135,7 @@ class ReplicaState:
         if stopped is not None:
             self.committed = stopped.end
             self._read_decisions(stopped.end)  # only a later record may cancel its checksum
-            self.outputs.expect(stopped.start, stopped.end, stopped.crc, stopped.code)
+            self.outputs.expect(stopped.start, stopped.end, stopped.crc)
         self._read_decisions(self.log.end)
         self.recalled = self._scanned = max(self.committed, self._confirmed)
         self._rejections = {at: why for at, why in self._rejections.items() if at < self.recalled}
@@ -316,8 +316,8 @@ class ReplicaState:
                     self._confirmed = max(self._confirmed, offset)
                     self._applicable = max(self._applicable, offset)
                     if message:
-                        start, crc, code = CHECKSUM.unpack_from(message)
-                        self.outputs.expect(start, offset, crc, code)
+                        start, crc, _ = CHECKSUM.unpack_from(message)
+                        self.outputs.expect(start, offset, crc)
                 elif record[0] == RecordKind.LEADER_BEGAN:
                     if offset:
                         self.outputs.pending, self.outputs.differs = [], 0
@@ -355,16 +355,9 @@ class ReplicaState:
         await to_its_end(self._roll_back())
         self.is_loading = True
 
-    def try_record(self, offset: int) -> Sequence[bytes]:
-        """Apply a record without counting it, and return its outputs."""
-        answer = self.sequencer.apply(self.log.read(offset, 1).payloads[0], self._rejections.get(offset))
-        return answer[1].outputs if answer else ()
-
-    def stop_comparing(self) -> None:
-        self.outputs.is_enabled = False
-        self.outputs.differs = 0
-        self.on_compared()
-        self.commit(self.committed, is_latest=False)
+    def try_record(self, offset: int) -> None:
+        """Apply a record without counting it."""
+        self.sequencer.apply(self.log.read(offset, 1).payloads[0], self._rejections.get(offset))
 
     def freeze(self) -> OutputProgress | None:
         """Stop applying records. None if there is nothing to save, or the state may not be the acknowledged one."""
