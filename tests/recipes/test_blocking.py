@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from incumbent import blocking
+from incumbent import Client, blocking
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost
 from incumbent.leadership.blocking.blocking import portal_of
 from incumbent.leadership.reports.leader import UNKNOWN, Leader, Unknown
@@ -312,8 +312,8 @@ def test_a_second_ring_node_with_a_name_gets_its_first_view_when_the_first_has_g
 ) -> None:
     second = Ring(other, "r", node="a")
     owners: list[str | None] = []
-    with blocking.connect(url, ttl=TTL_S) as cluster:
-        first = Ring(cluster, "r", node="a")
+    with Client(url, ttl=TTL_S) as client:
+        first = Ring(client, "r", node="a")  # before it has connected
         how_it_ends(first.serve)
         with closing(first.views()) as views:
             assert next(views).owner(b"key") == "a"

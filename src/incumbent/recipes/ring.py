@@ -56,8 +56,7 @@ class Ring:
     def _attach(self, cluster: Cluster) -> None:
         self._election = cluster.election(self._name, candidate=self._node, fenced=True)
         self._cell = self._cell_on(cluster)
-        # Not in the constructor, because a client's node may be created before a fork.
-        self._process_id = context_of(cluster).environment.rng.randbytes(8).hex().encode()
+        self._process_id = None  # a forked child must not keep its parent's
 
     def _cell_on(self, cluster: Cluster) -> PlannedCell[bytes]:
         return PlannedCell(context_of(cluster), self._name, self._name, CELL, bytes)
@@ -77,8 +76,9 @@ class Ring:
                 await callbacks.call_async("work", work, term)
                 await asyncio.Event().wait()
 
-        async with self._cluster.connected():
-            assert self._process_id is not None
+        async with self._cluster.connected() as cluster:
+            if self._process_id is None:
+                self._process_id = context_of(cluster).environment.rng.randbytes(8).hex().encode()
             await self._election.run(lead, value=self._process_id)
 
     async def views(self) -> AsyncGenerator[View, None]:
@@ -95,7 +95,7 @@ class Ring:
             EngineUnavailable: The cluster object was closed.
         """
         last: View | None = None
-        async with aclosing(self._views_and_rights()) as changes:
+        async with self._cluster.for_reading() as cluster, aclosing(self._follow(cluster)) as changes:
             async for view, has_name in changes:
                 if last is None and not has_name and self._node in view.nodes:
                     continue
@@ -104,14 +104,11 @@ class Ring:
                     last = own_view
                     yield own_view
 
-    async def _views_and_rights(self) -> AsyncGenerator[tuple[View, bool], None]:
+    async def _follow(self, cluster: Cluster) -> AsyncGenerator[tuple[View, bool], None]:
         """Yield the newest view, and whether this process was the last to be seen with the node's name."""
         view: View | None = None
         holder: bytes | None = None
-        async with (
-            self._cluster.for_reading() as cluster,
-            aclosing(self._cell_on(cluster).cells_and_candidates()) as changes,
-        ):
+        async with aclosing(self._cell_on(cluster).cells_and_candidates()) as changes:
             async for cell, roster in changes:
                 former = holder
                 holder = _holders(roster).get(self._node, former)
