@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import tomllib
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -22,6 +23,7 @@ from incumbent.engines import registry
 from incumbent.errors import InvalidInput
 from tests.contrib.django_project import set_up_django
 from tests.contrib.server import Server
+from tests.releases.trees import ROOT
 
 SECRET = "hun" + "ter2"  # a report includes lines of this file
 URLS = {
@@ -131,7 +133,8 @@ from celery import Celery
 app = Celery("shop", broker="memory://")
 app.conf.update(beat_scheduler="incumbent.contrib.celery:Scheduler", incumbent_url=os.environ["INCUMBENT_URL"])
 """
-ENTRY_POINT = "incumbent.contrib.celery_reports:command"
+PROJECT_FILE = tomllib.loads((ROOT / "pyproject.toml").read_text())
+ENTRY_POINT = PROJECT_FILE["project"]["entry-points"]["celery.commands"]["incumbent"]
 
 
 @pytest.mark.slow
