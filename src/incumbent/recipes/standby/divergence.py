@@ -33,8 +33,9 @@ logger = get_logger("incumbent.standby")
 COMPARE_S: Final = 2.0
 """How long a replica whose outputs differ gives the others to compare theirs."""
 _ADVICE: Final = (
-    "The cause can be an update of a dependency or of Python, if an output quotes their error messages, or a change "
-    "of apply(). No data is lost: return to the former code and versions. Then change apply() only with a new "
+    "The cause can be an update of a dependency or of Python, if an output quotes their error messages, a change "
+    "of apply(), or an apply() that is not deterministic, which check_state_machine finds. "
+    "No data is lost: return to the former code and versions. Then change apply() only with a new "
     'rules_version, or see "Update dependencies" in the manual. If apply() is not deterministic, or the new results '
     "are wanted, restart all replicas with accept_changed_outputs=True"
 )
