@@ -11,7 +11,7 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from tests.releases.trees import PREVIOUS, ROOT, released_env
 from tests.servers.every import EVERY, on_each
@@ -23,44 +23,59 @@ CYCLES = 50
 ROUNDS = 12
 """Rounds in one trial. Each trial has new processes, because the same code is faster in some than in others."""
 WARM_UP_ROUNDS = 2
-PROGRAMS = {
-    "async": """
-import asyncio, sys, time, incumbent
+TIMER = """
+import asyncio, contextlib, sys, time, incumbent, incumbent.blocking
 from incumbent.recipes import Lock
 
-async def main(url, cycles):
-    async with incumbent.connect(url, ttl=9) as cluster:
-        while await asyncio.to_thread(sys.stdin.readline):
-            began = time.perf_counter()
-            for _ in range(cycles):
-                async with Lock(cluster, "cycle").hold():
-                    pass
-            print((time.perf_counter() - began) * 1000 / cycles, flush=True)
-
-asyncio.run(main(sys.argv[1], int(sys.argv[2])))
-""",
-    "blocking": """
-import sys, time, incumbent.blocking
-from incumbent.recipes.blocking import Lock
-
+url = sys.argv[1]
 cycles = int(sys.argv[2])
-with incumbent.blocking.connect(sys.argv[1], ttl=9) as cluster:
+
+@contextlib.contextmanager
+def timed():
+    began = time.perf_counter()
+    cpu_before = time.process_time()
+    yield
+    took = (time.perf_counter() - began, time.process_time() - cpu_before)
+    print(*(each * 1000 / cycles for each in took), flush=True)
+"""
+ASYNC = """
+async def main():
+    async with {connect}(url, ttl=9) as cluster:
+        while await asyncio.to_thread(sys.stdin.readline):
+            with timed():
+                for _ in range(cycles):
+                    async with Lock(cluster, "cycle").hold():
+                        pass
+
+asyncio.run(main())
+"""
+PROGRAMS = {
+    "async": ASYNC.format(connect="incumbent.connect"),
+    "async on a client": ASYNC.format(connect="incumbent.Client"),
+    "blocking": """
+with incumbent.blocking.connect(url, ttl=9) as cluster:
     while sys.stdin.readline():
-        began = time.perf_counter()
-        for _ in range(cycles):
-            with Lock(cluster, "cycle").hold():
-                pass
-        print((time.perf_counter() - began) * 1000 / cycles, flush=True)
+        with timed():
+            for _ in range(cycles):
+                with Lock(cluster, "cycle").hold():
+                    pass
 """,
 }
 
 
-def one_round(process: subprocess.Popen[str]) -> float:
+class Cycle(NamedTuple):
+    """The mean of one round."""
+
+    ms: float
+    cpu_ms: float
+
+
+def one_round(process: subprocess.Popen[str]) -> Cycle:
     print(file=process.stdin, flush=True)
-    return float(process.stdout.readline())
+    return Cycle(*map(float, process.stdout.readline().split()))
 
 
-def one_trial(command: list[str], release: str) -> list[tuple[float, float]]:
+def one_trial(command: list[str], release: str) -> list[tuple[Cycle, Cycle]]:
     """Return the time of a cycle in each round, for this tree and for the release."""
     # Neither uses cached bytecode. Compiling changes how the process allocates memory, which is worth several percent.
     same = released_env(release) | {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPYCACHEPREFIX": os.devnull}
@@ -80,14 +95,15 @@ def one_trial(command: list[str], release: str) -> list[tuple[float, float]]:
 def measure(engine: str, url: str, *, release: str, trials: int) -> list[dict[str, Any]]:
     rows = []
     for kind, program in PROGRAMS.items():
-        command = [sys.executable, "-c", program, url, str(CYCLES)]
+        command = [sys.executable, "-c", TIMER + program, url, str(CYCLES)]
         pairs = [pair for _ in range(trials) for pair in one_trial(command, release)]
         rows.append(
             case(
                 f"{engine}, {kind}",
-                [now for now, _ in pairs],
-                release_ms=round(statistics.median(then for _, then in pairs), 3),
-                ratio=round(statistics.median(now / then for now, then in pairs), 3),
+                [now.ms for now, _ in pairs],
+                release_ms=round(statistics.median(then.ms for _, then in pairs), 3),
+                ratio=round(statistics.median(now.ms / then.ms for now, then in pairs), 3),
+                cpu_ratio=round(statistics.median(now.cpu_ms / then.cpu_ms for now, then in pairs), 3),
             )
         )
     return rows
