@@ -12,11 +12,12 @@ import logging
 import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Final
 
 from incumbent.engines.api import Engine, RetainingEngine, Session
 from incumbent.errors import IncarnationChanged, SessionGone, Unsupported
 from incumbent.leadership.core.lease import LONG_TTL_S, NS_PER_S, SessionLease
+from incumbent.leadership.core.observers import SessionObserver
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
@@ -33,27 +34,6 @@ from incumbent.system.response_timeout import ResponseTimeout
 
 OVERDUE_SLACK_S: Final = 0.001
 """The event loop's clock is not the lease's clock. Looking this much later makes sure that the renewal is overdue by then."""
-
-
-class SessionObserver(Protocol):
-    """What lives on a session and hears what becomes of it: a candidacy. All methods but `on_deadline` are called on the event
-    loop."""
-
-    def on_renewed(self) -> None:
-        """The lease was renewed."""
-        ...
-
-    def on_overdue(self) -> None:
-        """A renewal is overdue (JEOPARDY). Called once each time that this happens."""
-        ...
-
-    def on_session_over(self, reason: Reason) -> None:
-        """The session is over for good."""
-        ...
-
-    def on_deadline(self) -> None:
-        """On the alarm's thread: the deadline may have passed. The observer checks the clock itself."""
-        ...
 
 
 class SessionKeepalive:

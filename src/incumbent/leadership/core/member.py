@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from incumbent.engines.api import Claimed, Member, SucceedingEngine, Waiting
 from incumbent.engines.inputs import LimitExceeded
@@ -16,9 +16,10 @@ from incumbent.leadership.core.context import CoreContext
 from incumbent.leadership.core.join_request import JoinRequest
 from incumbent.leadership.core.keepalive import SessionKeepalive
 from incumbent.leadership.core.lease import NS_PER_S, TermLease
+from incumbent.leadership.core.observers import MemberOwner
 from incumbent.leadership.core.release import ReleaseReason, release
 from incumbent.leadership.core.term_state import TermState
-from incumbent.leadership.core.workers import Worker, Workers
+from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.reasons import Reason, State
 from incumbent.leadership.state import control
 from incumbent.leadership.state.control import CONTROL_CELL
@@ -35,18 +36,6 @@ NO_MEMBER: Final = (SessionGone, MemberGone, InvalidInput, LimitExceeded, Unsupp
 
 class NoRoomForGrace(Unsupported):
     """The requested grace does not fit the TTL of this engine."""
-
-
-class MemberOwner(Worker, Protocol):
-    """The campaign, which is the term's first worker. Only `on_term_over` can be called on another thread."""
-
-    def on_renewed(self, *, extended: bool) -> None: ...
-
-    def on_overdue(self) -> None: ...
-
-    def on_session_over(self, reason: Reason) -> None: ...
-
-    def on_term_over(self) -> None: ...
 
 
 class OwnMember:
