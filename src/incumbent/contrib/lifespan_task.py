@@ -11,6 +11,8 @@ from weakref import WeakKeyDictionary
 
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.shutdown import STOP_GRACE_S
+from incumbent.leadership.core.workers import Workers
+from incumbent.leadership.hosts.awaited_threads import AwaitedThreads
 from incumbent.system.tasks import start_task
 
 GAP_S_MAX: Final = 30.0
@@ -39,7 +41,12 @@ class LifespanTask:
         self._nested = _nested.setdefault(entering, NestedLifespans())
         self._nested.spent_s = 0.0
         self.is_stopping = self._is_working = self._is_cancelled = False
-        self._task = start_task(campaign(self), name=name)
+        self._threads = Workers()  # those that its cancelled work has left running
+        self._task = start_task(self._run(campaign), name=name)
+
+    async def _run(self, campaign: Callable[[LifespanTask], Coroutine[Any, Any, None]]) -> None:
+        with AwaitedThreads(self._threads):
+            await campaign(self)
 
     @asynccontextmanager
     async def working(self) -> AsyncIterator[Callable[[], bool]]:
@@ -72,6 +79,8 @@ class LifespanTask:
                 await asyncio.wait({self._task}, timeout=max(0.0, STOP_GRACE_S - nested.spent_s))
             self._cancel()
             await asyncio.wait({self._task})
+            # The server may end the process next, in the middle of a thread's step.
+            await self._threads.close(max(0.0, STOP_GRACE_S - nested.spent_s - (loop.time() - began_s)))
         finally:
             self._cancel()
             nested.stopped_s = loop.time()

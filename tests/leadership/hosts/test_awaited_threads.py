@@ -5,7 +5,7 @@ import multiprocessing
 import threading
 import time
 import weakref
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import InterpreterPoolExecutor, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -243,6 +243,25 @@ async def test_a_lifespans_successor_waits_for_the_thread(cluster, other, lifesp
         work.may_end.set()
         await successor
     assert not has_overlapped
+
+
+@pytest.mark.parametrize("lifespan", [leader_lifespan, partial(schedule_lifespan, every=0.01)])
+async def test_a_lifespans_shutdown_waits_for_the_thread(cluster, other, lifespan):
+    work = Work(other)
+    async with lifespan(cluster, "x", lambda *_: asyncio.to_thread(work.run))(None):
+        await until(work.began.is_set)
+        asyncio.get_running_loop().call_later(4 * HELD_S, work.may_end.set)
+    has_waited = work.may_end.is_set()
+    work.may_end.set()
+    assert has_waited
+
+
+@pytest.mark.slow
+async def test_a_default_executor_of_subinterpreters_still_works(cluster):
+    loop = asyncio.get_running_loop()
+    loop.set_default_executor(InterpreterPoolExecutor(1))
+    async with Lock(cluster, "x"):
+        assert await loop.run_in_executor(None, pow, 2, 3) == 8
 
 
 def test_a_call_that_asgiref_runs_in_the_outer_thread_is_kept(cluster, other):

@@ -30,8 +30,8 @@ UNAWARE_WORK = (
     mutant(
         "a cancelled task's thread keeps no lock",
         THREADS,
-        " or result.cancelled():",
-        ":",
+        "if result.cancelled():",
+        "if False:",
         f"{AWAITED}a_call_in_another_task_keeps_the_lock",
     ),
     mutant(
@@ -51,7 +51,7 @@ UNAWARE_WORK = (
     mutant(
         "a thread that nobody awaits keeps a lock",
         THREADS,
-        "if execution in self._awaited or result.cancelled():",
+        "if self._is_abandoned(execution, result):",
         "if True:",
         f"{AWAITED}a_call_that_the_block_has_not_awaited_does_not_keep_the_lock",
     ),
@@ -68,6 +68,13 @@ UNAWARE_WORK = (
         "if self._has_abandoned_calls or self._cancellation",
         "if self._cancellation",
         f"{AWAITED}leaving_connect_waits_for_the_thread",
+    ),
+    mutant(
+        "a lifespan ends before its threads",
+        "contrib/lifespan_task",
+        "with AwaitedThreads(self._threads):",
+        "if True:",
+        f"{AWAITED}a_lifespans_shutdown_waits_for_the_thread",
     ),
     mutant(
         "work that never checks continues",

@@ -15,9 +15,12 @@ from functools import partial
 from typing import Any, Final, Self
 
 from incumbent.leadership.core.workers import Workers
+from incumbent.system.tasks import current_task
 
 AWAITED_LOOK_S: Final = 0.02
 """How often a block checks whether it has begun to wait for a call that it started earlier."""
+LOOKS_MAX: Final = 25
+"""With more running calls than this, a block checks each of them less often."""
 
 _entered: Final = ContextVar[tuple["AwaitedThreads", ...]]("incumbent_blocks", default=())
 
@@ -47,8 +50,18 @@ class AwaitedThreads:
         """Call this from any thread, while the block still counts as a worker."""
         self.is_open = False
         for execution, result in self._running.copy().items():
-            if execution in self._awaited or result.cancelled():
+            if self._is_abandoned(execution, result):
                 AbandonedCall(execution, self._workers).register()
+
+    def _is_abandoned(self, execution: Future[Any], result: asyncio.Future[Any]) -> bool:
+        if result.cancelled():
+            return True
+        # A dropped generator's block ends in another task. The one that entered it has moved on to other work.
+        is_elsewhere = current_task() is not self._task()
+        return execution in self._awaited and not (is_elsewhere and self._waits_for(result))
+
+    def _waits_for(self, result: asyncio.Future[Any]) -> bool:
+        return _leads_to(asyncio.capture_call_graph(result, limit=0), self._task())
 
     def add(self, execution: Future[Any], result: asyncio.Future[Any]) -> None:
         self._running[execution] = result
@@ -64,11 +77,12 @@ class AwaitedThreads:
         result = self._running.get(execution)
         if result is None or result.done() or not self.is_open:
             return
-        if _leads_to(asyncio.capture_call_graph(result, limit=0), self._task()):
+        if self._waits_for(result):
             self._awaited.add(execution)
             execution.add_done_callback(self._forget)  # it may have ended just now
         else:
-            result.get_loop().call_later(AWAITED_LOOK_S, self._look, execution, context=Context())
+            pause_s = AWAITED_LOOK_S * max(1, len(self._running) / LOOKS_MAX)
+            result.get_loop().call_later(pause_s, self._look, execution, context=Context())
 
 
 class AbandonedCall:
@@ -117,7 +131,7 @@ class _RunInExecutor:
         if executor is None:
             # The loop's default executor is private, so a future of our own follows the function.
             execution = Future[Any]()
-            result = self._original(None, partial(_run_unless_cancelled, execution, func), *args)
+            result = self._original(None, _FollowedFunction(execution, func), *args)
             result.add_done_callback(lambda _: execution.cancel())  # no effect once it has begun
         else:
             recorder = _RecordingExecutor(executor)
@@ -128,13 +142,22 @@ class _RunInExecutor:
         return result
 
 
-def _run_unless_cancelled(execution: Future[Any], function: Callable[..., Any], *arguments: Any) -> Any:
-    if not execution.set_running_or_notify_cancel():
-        return None
-    try:
-        return function(*arguments)
-    finally:
-        execution.set_result(None)
+class _FollowedFunction:
+    def __init__(self, execution: Future[Any], function: Callable[..., Any]) -> None:
+        self._execution = execution
+        self._function = function
+
+    def __call__(self, *arguments: Any) -> Any:
+        if not self._execution.set_running_or_notify_cancel():
+            return None
+        try:
+            return self._function(*arguments)
+        finally:
+            self._execution.set_result(None)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A default executor of subinterpreters gets the plain function, which can't be followed there."""
+        return partial, (self._function,)
 
 
 class _RecordingExecutor(Executor):
