@@ -91,9 +91,8 @@ class Term:
         """
         term_state = self._term_state
         term_state.was_checked = True
-        if term_state.now_ns() >= term_state.until_ns and not term_state.remaining_ns():
-            term_state.tell()
-            raise LeadershipLost(term_state.ended_for)
+        if term_state.now_ns() >= term_state.until_ns:
+            raise_if_over(self)
 
     def guard(self, min_remaining: Duration = 0.0) -> Guard:
         """Check leadership at the start and end of a block.
@@ -175,6 +174,14 @@ class Term:
             f"<Term of {self.election!r}: {self.candidate!r}, token {self.token}, {term_state.state}, "
             f"{term_state.remaining_ns() / NS_PER_S:.3f} s left>"
         )
+
+
+def raise_if_over(term: Term) -> None:
+    """`Term.check` for our own recipes. Work that calls one of them once still counts as never checking."""
+    term_state = term._term_state  # noqa: SLF001
+    if term_state.now_ns() >= term_state.until_ns and not term_state.remaining_ns():
+        term_state.tell()
+        raise LeadershipLost(term_state.ended_for)
 
 
 def was_told(term: Term) -> bool:

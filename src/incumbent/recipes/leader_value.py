@@ -15,7 +15,7 @@ from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFi
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.reports.listing import stored_groups
-from incumbent.leadership.term import Term
+from incumbent.leadership.term import Term, body_of, raise_if_over
 from incumbent.recipes.planned_cell import PlannedCell
 from incumbent.system.unmocked import sleep
 
@@ -77,7 +77,7 @@ async def change_as_leader(
         raise InvalidInput("term", f"belongs to {term.election!r}", f"pass a term of {election!r}")
 
     async def attempt() -> bytes:
-        term.check()
+        raise_if_over(term)
         cell = await context.engine.read_cell(election, name)
         value = change(cell.value)
         await context.engine.write_cells(election, [CellWrite(name, value, cell.version)], term.claimed)
@@ -90,8 +90,8 @@ async def change_as_leader(
     except NotFirst, MemberGone, IncarnationChanged:
         # The engine knew first. `Election.run` only campaigns again if the term itself reports the loss.
         # It may only notice with its next renewal, so the wait depends on its own lease.
-        wait_s = LOSS_TTLS_MAX * max(term.remaining(), context.outage_s)
+        wait_s = LOSS_TTLS_MAX * max(body_of(term).term_state.remaining_ns() / 1e9, context.outage_s)
         for _ in range(round(wait_s / LOSS_CHECK_S)):
             await sleep(LOSS_CHECK_S)
-            term.check()
+            raise_if_over(term)
         raise

@@ -23,7 +23,7 @@ from incumbent.errors import InvalidInput, Unsupported
 from incumbent.ids import TOKEN_NATIVE_MAX
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.pruning import SEQUENCE_CELLS
-from incumbent.leadership.term import Term
+from incumbent.leadership.term import Term, raise_if_over
 from incumbent.recipes.engine_needs import check_guarantees
 from incumbent.recipes.leader_value import change_as_leader
 from incumbent.system import native
@@ -97,7 +97,7 @@ class Sequence:
 
     def _take(self, term: Term) -> int:
         """Return a reserved number, or 0. Thread-safe."""
-        term.check()
+        raise_if_over(term)
         owner, numbers = self._reserved
         if owner is not term:
             return 0

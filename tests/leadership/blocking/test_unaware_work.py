@@ -11,6 +11,7 @@ import incumbent
 from incumbent import LeadershipLost, Reason
 from incumbent.contrib.pytest import election_engine
 from incumbent.leadership.campaign import run, stop_timer
+from incumbent.recipes.blocking import LeaderValue, Sequence
 from tests.leadership.blocking.test_blocking import until
 
 __all__ = ["election_engine"]
@@ -102,6 +103,17 @@ def test_work_that_never_checks_is_interrupted_and_runs_again(election_engine, c
 )
 def test_a_use_that_cannot_show_a_loss_is_no_check(election_engine, client, use):
     work = Loop(use)
+    with work.leading(client):
+        election_engine.pass_time(60)
+        until(lambda: len(work.terms) == 2)
+    assert work.errors
+
+
+@pytest.mark.parametrize("recipe", ["value", "sequence"])
+def test_a_call_of_a_recipe_is_no_check(election_engine, client, recipe):
+    value = LeaderValue(client, "e", "address")
+    numbers = Sequence(client, "e", "ids")
+    work = Loop(numbers.next if recipe == "sequence" else lambda term: value.set(term, b"here"))
     with work.leading(client):
         election_engine.pass_time(60)
         until(lambda: len(work.terms) == 2)
