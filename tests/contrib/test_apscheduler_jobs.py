@@ -139,6 +139,7 @@ ONE_OFF_RUNS = {
     "reschedule": lambda scheduler: scheduler.reschedule_job("daily", trigger="date", run_date=FUTURE),
     "modify": lambda scheduler: scheduler.get_job("once").modify(next_run_time="2100-01-01"),
     "resume": lambda scheduler: scheduler.resume_job("paused"),
+    "run now": lambda scheduler: scheduler.modify_job("daily", next_run_time=PAST),
 }
 
 

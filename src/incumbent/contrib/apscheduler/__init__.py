@@ -143,6 +143,8 @@ class _LeaderScheduler(ReportingScheduler):
                     changed = copy_job(job)
                     changed._modify(**changes)  # noqa: SLF001  - validates and converts them
                     self._reject_one_off_on_standby(changed)
+                    if "trigger" not in changes and _is_due(changed):  # an extra run of a recurring job
+                        self._reject_on_standby(changed)
                 self._warn_on_standby(f"the change to job {job_id}")
                 if "next_run_time" in changes:
                     self._overrides[job_id] = Override(time.time())
@@ -208,10 +210,12 @@ class _LeaderScheduler(ReportingScheduler):
             self._overrides[job.id] = Override(time.time())
 
     def _reject_one_off_on_standby(self, job: Any) -> None:
-        """Raise for a job in memory that the leader would never see. During start-up, every process adds its own copy."""
-        if self._is_starting_up() or self._leader.leads:
-            return
         if runs_once(job, datetime.now(self.timezone)):
+            self._reject_on_standby(job)
+
+    def _reject_on_standby(self, job: Any) -> None:
+        """Raise for a run in memory that the leader would never see. During start-up, every process adds its own copy."""
+        if not (self._is_starting_up() or self._leader.leads):
             raise InvalidInput(
                 "jobstore",
                 f"is in the memory of a process that is not the leader, so job {job.id} would not run",
@@ -277,3 +281,7 @@ class BackgroundScheduler(_LeaderScheduler, background.BackgroundScheduler):
 
     The first two arguments are a client or a URL, and the election's name.
     """
+
+
+def _is_due(job: Any) -> bool:
+    return job.next_run_time is not None and job.next_run_time.timestamp() <= time.time()
