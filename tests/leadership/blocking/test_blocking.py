@@ -231,22 +231,26 @@ def test_run_works_in_the_callers_thread_and_standby_beside_it(cluster: blocking
     assert tokens[0] < tokens[1]
 
 
-@pytest.mark.parametrize(("asks", "times"), [(False, 1), (True, 2)], ids=["never asked", "stopped for it"])
-def test_work_that_never_asked_is_done_once(cluster: blocking.Cluster, asks: bool, times: int) -> None:  # noqa: FBT001
-    """Work that did not notice a loss is finished. Work that stopped because of the loss is repeated."""
+@pytest.mark.parametrize(("notices", "times"), [(False, 1), (True, 2)], ids=["unnoticed", "stopped for it"])
+def test_work_is_only_repeated_if_it_noticed_its_loss(cluster, notices, times) -> None:
     election = cluster.election("e")
     begun: list[int] = []
 
     def work(term: Term) -> str:
+        term.check()
         begun.append(term.token)
         if len(begun) == 1:
             in_thread(lambda: evict(cluster))
             until(lambda: term._term_state.over)
-            if asks:
+            if notices:
                 assert not term.is_valid
         return "sent"
 
-    assert election.run(work) == "sent"
+    if notices:
+        assert election.run(work) == "sent"
+    else:
+        with pytest.raises(LeadershipLost, match="finished without noticing"):
+            election.run(work)
     assert len(begun) == times
 
 

@@ -88,7 +88,9 @@ async def test_work_that_returns_without_noticing_a_loss_is_not_repeated(client,
             time.sleep(0.3)
         return len(calls)
 
-    assert await client.election("e").run_async(work) == 1
+    with pytest.raises(LeadershipLost, match="finished without noticing"):
+        await client.election("e").run_async(work)
+    assert len(calls) == 1
 
 
 async def test_work_that_catches_its_cancellation_and_returns_runs_again(client, election_engine):

@@ -176,16 +176,16 @@ def test_a_block_that_was_removed_unnoticed_raises_at_its_end():
     play(scenario)
 
 
-def test_work_of_run_that_was_removed_unnoticed_returns_with_a_warning(caplog):
+def test_work_of_run_that_was_removed_unnoticed_raises():
     async def scenario(lab, cluster, other):
         async def work(term):
             remove_unnoticed(lab, term)
             return "done"
 
-        assert await cluster.election("e").run(work) == "done"
+        with pytest.raises(LeadershipLost, match=r"evicted.*another leader may have run"):
+            await cluster.election("e").run(work)
 
     play(scenario)
-    assert "another leader may have worked" in caplog.text
 
 
 def test_a_release_whose_response_is_lost_is_not_reported_as_a_loss():

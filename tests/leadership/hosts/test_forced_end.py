@@ -293,6 +293,7 @@ LOOP_THREAD = native.ThreadOrGreenlet()
 def new_body(*, in_task=False):
     """The work of a term that the current task has entered."""
     body = Body(Workers(), Cancellation("e"), None)
+    body.term_state = Mock()
     if in_task:
         body.workers.add(Mock(is_running=lambda: True))
     return body
