@@ -7,7 +7,6 @@ setting, and would replace the project's.
 from __future__ import annotations
 
 import traceback
-from functools import wraps
 from types import FrameType
 from typing import Any, Final
 
@@ -19,7 +18,6 @@ from incumbent.contrib.passwords import MASK, hide_passwords, shown_setting
 _django_traceback_data: Final = ExceptionReporter.get_traceback_data
 
 
-@wraps(_django_traceback_data)
 def _get_traceback_data(self: ExceptionReporter) -> dict[str, Any]:
     data: dict[str, Any] = _django_traceback_data(self)
     for section in ("settings", "request_meta"):  # under runserver, the latter includes the environment
