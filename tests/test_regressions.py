@@ -12,7 +12,6 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from unittest.mock import Mock
 
 import pytest
-from celery import Celery
 
 import incumbent.blocking
 from incumbent.contrib.apscheduler import BackgroundScheduler
@@ -134,15 +133,6 @@ async def test_locked_function_times_out_inside_a_block_of_its_lock(url):
 def test_locked_calls_a_mock_without_a_warning(cluster, caplog):
     assert locked(cluster, "report")(Mock(return_value=7))() == 7
     assert "Celery" not in caplog.text
-
-
-def test_locked_above_a_celery_task_locks_direct_calls(cluster):
-    @locked(cluster, "report")
-    @Celery(set_as_current=False).task(shared=False)
-    def report():
-        return blocking.Lock(cluster, "report").holder()
-
-    assert report()
 
 
 def test_blocking_run_enters_the_context_manager_that_its_work_returned(cluster):

@@ -90,7 +90,7 @@ django.setup()
 with transaction.atomic():
     lock_until_commit("a")
     report(lambda: lock_until_commit("b", timeout=1))
-    report(lambda: client.lock("c").try_hold(1))
+    report(lambda: client.semaphore("c", 2).try_hold(1))  # a plain lock is rejected here
 """
 SETTINGS = """
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}

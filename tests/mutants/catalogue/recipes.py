@@ -163,7 +163,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "sequence: a former leader issues numbers",
         "recipes/sequence.py",
-        "        term.check()\n",
+        "        raise_if_over(term)\n",
         "",
         (suite("tests/recipes/test_sequence.py"),),
     ),
