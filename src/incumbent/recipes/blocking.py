@@ -273,13 +273,19 @@ class Ring(BlockingRecipe[ring.Ring]):
         """Be a node of the ring, and its coordinator while elected. Call it in a separate thread.
 
         Blocks until another thread closes the cluster object. Then it raises EngineUnavailable, or LeadershipLost if this node
-        was the coordinator. `work` is called in this thread in each term as the coordinator, and must call ``term.check()``.
+        was the coordinator. `work` is called in this thread in each term as the coordinator. It should call
+        ``term.check()``, and is otherwise interrupted like the work of `incumbent.blocking.Election.run`.
         """
-        self._remote.run(
-            lambda inner, here: inner.serve(
-                None if work is None else lambda term: here.do(lambda: callbacks.call("work", work, term))
-            )
-        )
+
+        def marked(term: Term) -> None:
+            assert work is not None
+            with term.in_this_thread():
+                callbacks.call("work", work, term)
+
+        async def serve(inner: ring.Ring, here: CallingThread) -> None:
+            await inner.serve(None if work is None else lambda term: here.do(partial(marked, term)))
+
+        self._remote.run(serve)
 
     def views(self) -> Generator[View, None, None]:
         """Yield the current view, if there is one, then block until each newer one. See `incumbent.recipes.Ring.views`.

@@ -11,7 +11,7 @@ from typing import Final, Generic, TypeVar
 from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.errors import MemberGone, NotFirst, VersionConflict
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.term import Term
+from incumbent.leadership.term import Term, raise_if_over
 from incumbent.leadership.watch import GroupWatch, follow_group, read_or_give_up, renewed_watch
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
@@ -122,7 +122,7 @@ class PlannedCell(Generic[T]):
                 except VersionConflict:
                     continue  # an earlier write landed although its answer was lost
                 except (NotFirst, MemberGone) as error:
-                    term.check()  # raises, unless the engine knew it before the term did
+                    raise_if_over(term)  # the engine may have noticed the end first
                     logger.info("%s: no longer the coordinator: %r", self._election, error)
                     return roster
                 value = self._decode(wanted)

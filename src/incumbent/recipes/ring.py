@@ -19,6 +19,7 @@ from typing import Final
 
 from incumbent.engines.api import Roster
 from incumbent.leadership.campaign.run import WaitingWork
+from incumbent.leadership.campaign.work import LeaderWork
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.state.member_value import read_member
 from incumbent.leadership.term import Term
@@ -79,7 +80,8 @@ class Ring:
         async with self._cluster.connected() as cluster:
             if self._process_id is None:
                 self._process_id = context_of(cluster).environment.rng.randbytes(8).hex().encode()
-            await self._election.run(lead, value=self._process_id)
+            leader_work = LeaderWork(lead, awaits_thread=work is not None)
+            await self._election.run(leader_work, value=self._process_id)
 
     async def views(self) -> AsyncGenerator[View, None]:
         """Yield the current view, if there is one, and then each newer one.

@@ -11,7 +11,7 @@ import incumbent
 from incumbent import LeadershipLost, Reason
 from incumbent.contrib.pytest import election_engine
 from incumbent.leadership.campaign import run, stop_timer
-from incumbent.recipes.blocking import LeaderValue, Sequence
+from incumbent.recipes.blocking import LeaderValue, Ring, Sequence
 from tests.leadership.blocking.test_blocking import until
 
 __all__ = ["election_engine"]
@@ -117,6 +117,20 @@ def test_a_call_of_a_recipe_is_no_check(election_engine, client, recipe):
     with work.leading(client):
         election_engine.pass_time(60)
         until(lambda: len(work.terms) == 2)
+    assert work.errors
+
+
+def test_a_ring_coordinators_work_is_interrupted_too(election_engine, client):
+    work = Loop()
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(Ring(client, "ring", node="a").serve, work)
+        try:
+            until(lambda: work.terms)
+            election_engine.pass_time(60)
+            until(lambda: len(work.terms) == 2)
+        finally:
+            work.may_end.set()
+            client.close()
     assert work.errors
 
 

@@ -79,9 +79,16 @@ UNAWARE_WORK = (
     mutant(
         "work that never checks continues",
         "leadership/campaign/stop_timer",
-        "            body.interrupt(reason)\n",
-        "",
+        "if body.interrupt(reason):",
+        "if reason:",
         f"{UNAWARE}work_that_never_checks_is_interrupted_and_runs_again",
+    ),
+    mutant(
+        "a ring coordinator's work continues",
+        "recipes/ring",
+        "awaits_thread=work is not None",
+        "awaits_thread=False",
+        f"{UNAWARE}a_ring_coordinators_work_is_interrupted_too",
     ),
     mutant(
         "work that checks is interrupted",

@@ -97,10 +97,17 @@ class LeaderWork:
         in_thread: For blocking work: calls a function in the program's thread, and waits for it even if cancelled.
         stays: Whether to remain the leader after the function has returned.
         name: What the log calls the work.
+        awaits_thread: Whether async work may wait for the application's blocking work, in a marked thread.
     """
 
     def __init__(
-        self, work: Any, *, in_thread: InThread | None = None, stays: bool = False, name: str | None = None
+        self,
+        work: Any,
+        *,
+        in_thread: InThread | None = None,
+        stays: bool = False,
+        name: str | None = None,
+        awaits_thread: bool = False,
     ) -> None:
         if isinstance(work, _GeneratorContextManagerBase):
             raise InvalidInput(
@@ -113,6 +120,7 @@ class LeaderWork:
         self._work = work
         self._in_thread = in_thread
         self._stays = stays
+        self._awaits_thread = awaits_thread
         # Our own recipes and schedulers manage and report what they start.
         self.is_ours = is_our_module(getattr(_function_of(work), "__module__", None))
         self._is_timed = name is not None or not self.is_ours
@@ -182,7 +190,8 @@ class LeaderWork:
                     await _hold(result, call, cancellation, timer)
                     result = None
                 elif self._in_thread is None:
-                    result = await callbacks.awaited(await _awaitable(result))
+                    with timer.interrupting() if self._awaits_thread else nullcontext():
+                        result = await callbacks.awaited(await _awaitable(result))
         finally:
             body_of(term).is_in_work = False
             shuts_down = cancellation.is_requested and campaign.ended_for in (None, Reason.CLOSED)

@@ -160,10 +160,10 @@ class Body:
                 if not self._raise_in_threads(forced):
                     self._raise_in_task(forced, loop_thread)
 
-    def interrupt(self, reason: Reason) -> None:
-        """Raise LeadershipLost in blocking work that has no other way to learn of its loss."""
+    def interrupt(self, reason: Reason) -> bool:
+        """Raise LeadershipLost in blocking work that can't learn of its loss otherwise. Returns False if none runs."""
         detail = "raised in the work because it never calls term.check(), and another process may lead"
-        self._raise_in_threads(self._forced_error(reason, detail))
+        return self._raise_in_threads(self._forced_error(reason, detail))
 
     def _forced_error(self, reason: Reason, detail: str) -> type[LeadershipLost]:
         term_state = self.term_state
@@ -192,7 +192,8 @@ class Body:
 
     def _raise_in_task(self, error: type[LeadershipLost], loop_thread: native.ThreadOrGreenlet) -> None:
         cancellation, loop_thread = self.host or (self.cancellation, loop_thread)
-        loop, task = cancellation.loop, cancellation.task()
+        loop = cancellation.loop
+        task = cancellation.task()
         # In the event loop's thread only while the block itself runs there: anywhere else, it would end the event loop.
         if task is not None and asyncio.current_task(loop) is task:
             if not cancellation.is_withdrawn:
