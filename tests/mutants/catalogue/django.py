@@ -58,6 +58,20 @@ DJANGO: Final[tuple[Mutant, ...]] = (
         "leadership/hosts/shared_hold.py",
     ),
     mutant(
+        "a campaign runs inside a Django transaction",
+        ", before_block=partial(check_for, self.name))",
+        ")",
+        "TestPlainLocks::test_a_block_inside_a_transaction_raises_before_it_waits",
+        "leadership/blocking/blocking.py",
+    ),
+    mutant(
+        "an election's work runs inside a Django transaction",
+        "            check()\n",
+        "            pass\n",
+        "TestPlainLocks::test_an_elections_work_inside_a_transaction_raises",
+        "leadership/blocking/blocking.py",
+    ),
+    mutant(
         "a Django transaction commits after its lock was released",
         "                self._release_check()\n",
         "                pass\n",

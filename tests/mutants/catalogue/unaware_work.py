@@ -91,6 +91,13 @@ UNAWARE_WORK = (
         f"{UNAWARE}a_ring_coordinators_work_is_interrupted_too",
     ),
     mutant(
+        "a recipe's own check counts as the work's",
+        "leadership/term",
+        "    term_state = term._term_state  # noqa: SLF001\n",
+        "    term_state = term._term_state\n    term_state.was_checked = True\n",
+        f"{UNAWARE}a_call_of_a_recipe_is_no_check",
+    ),
+    mutant(
         "work that checks is interrupted",
         "leadership/campaign/stop_timer",
         "while not body.term_state.was_checked:",
@@ -137,6 +144,13 @@ UNAWARE_WORK = (
         "leadership/hosts/near_misses",
         'if " at 0x" in text and',
         "if False and",
+        f"{FORMS}a_name_that_differs_between_processes_is_rejected",
+    ),
+    mutant(
+        "a name is a set",
+        "leadership/hosts/near_misses",
+        "    check_no_set(name)\n",
+        "",
         f"{FORMS}a_name_that_differs_between_processes_is_rejected",
     ),
     mutant(
