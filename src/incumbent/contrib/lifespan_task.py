@@ -80,7 +80,8 @@ class LifespanTask:
             self._cancel()
             await asyncio.wait({self._task})
             # The server may end the process next, in the middle of a thread's step.
-            await self._threads.close(max(0.0, STOP_GRACE_S - nested.spent_s - (loop.time() - began_s)))
+            spent_s = nested.spent_s + loop.time() - began_s
+            await self._threads.close(max(0.0, STOP_GRACE_S - spent_s))
         finally:
             self._cancel()
             nested.stopped_s = loop.time()

@@ -14,6 +14,7 @@ from incumbent.engines.inputs import check_name, check_value
 from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFirst, VersionConflict
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.reports.listing import stored_groups
 from incumbent.leadership.term import Term, body_of, raise_if_over
 from incumbent.recipes.planned_cell import PlannedCell
@@ -90,7 +91,8 @@ async def change_as_leader(
     except NotFirst, MemberGone, IncarnationChanged:
         # The engine knew first. `Election.run` only campaigns again if the term itself reports the loss.
         # It may only notice with its next renewal, so the wait depends on its own lease.
-        wait_s = LOSS_TTLS_MAX * max(body_of(term).term_state.remaining_ns() / 1e9, context.outage_s)
+        remaining_s = body_of(term).term_state.remaining_ns() / NS_PER_S
+        wait_s = LOSS_TTLS_MAX * max(remaining_s, context.outage_s)
         for _ in range(round(wait_s / LOSS_CHECK_S)):
             await sleep(LOSS_CHECK_S)
             raise_if_over(term)

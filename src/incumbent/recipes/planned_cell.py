@@ -69,7 +69,8 @@ class PlannedCell(Generic[T]):
 
     async def _follow[R](self, read: Callable[[], Awaitable[R]]) -> AsyncGenerator[R, None]:
         """Yield the result of `read` now, and whenever the election may have changed."""
-        context, election = self._context, self._election
+        context = self._context
+        election = self._election
         backoff = Backoff(context.environment.rng)
         watch: GroupWatch | None = None
         try:

@@ -39,7 +39,7 @@ def _reject_open_transaction(name: str) -> None:
     for connection in connections.all(initialized_only=True):
         if outermost_block(connection) is not None and not connection.needs_rollback:
             raise Unsupported(
-                f"{name!r} would be released before the transaction on the database {connection.alias!r} commits, so the next "
-                "holder could read old data and overwrite this update; use "
+                f"{name!r} would be released before the transaction on the database {connection.alias!r} commits, "
+                "so the next holder could read old data and overwrite this update; use "
                 "incumbent.contrib.django.lock_until_commit(), or hold it outside atomic() and ATOMIC_REQUESTS"
             )
