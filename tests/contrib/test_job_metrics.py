@@ -129,7 +129,7 @@ class ReadOnlyError(Exception):
 
 
 async def test_a_schedule_that_has_failed_still_expects_its_next_run(hourly, job):
-    async with hourly.running() as task:
+    async with hourly.running(on_error="raise") as task:
         await processes.until(job.next_run)
         hourly.now = 11 * HOUR
         hourly.results.put_nowait(ReadOnlyError())

@@ -103,15 +103,11 @@ async def test_a_job_that_fails_during_the_shutdown_is_logged_and_ends_it(where,
 
 async def test_nested_schedules_share_one_limit_and_start_no_further_job(where, monkeypatch):
     monkeypatch.setattr(lifespan_task, "STOP_GRACE_S", 0.5)
-    cleaned_up, quick, hanging, waits, wait = [], [], asyncio.Barrier(3), [], asyncio.wait
+    cleaned_up, quick, hanging, awaited, wait = [], [], asyncio.Barrier(3), set(), asyncio.wait
 
     def recorded_wait(tasks, **options):
-        if "timeout" in options and all(
-            each.get_name().startswith("incumbent-lifespan")
-            for each in tasks
-            if isinstance(each, asyncio.Task)
-        ):
-            waits.extend(options["timeout"] for each in tasks if isinstance(each, asyncio.Task))
+        if "timeout" in options:
+            awaited.update(each.get_name() for each in tasks if isinstance(each, asyncio.Task))
         return wait(tasks, **options)
 
     async def hang(*_):
@@ -131,7 +127,8 @@ async def test_nested_schedules_share_one_limit_and_start_no_further_job(where, 
         await hanging.wait()
         before = len(quick)
         monkeypatch.setattr(asyncio, "wait", recorded_wait)
-    assert (waits, len(cleaned_up)) == ([0.5, 0.0], 2)
+    assert {name for name in awaited if "lifespan" in name} == {"incumbent-lifespan-schedule/b"}
+    assert len(cleaned_up) == 2
     assert len(quick) <= before + 1  # its tick may have been recorded already
 
 

@@ -230,7 +230,7 @@ def test_a_thread_that_ends_without_leaving_a_block_is_no_member_any_more(
 def test_ticks_are_worked_off_in_the_callers_thread_and_an_error_ends_it(cluster: blocking.Cluster) -> None:
     started: list[tuple[float, int]] = []
     here = threading.get_ident()
-    schedule = Schedule(cluster, "s", every=EVERY_S, candidate="a")
+    schedule = Schedule(cluster, "s", every=EVERY_S, candidate="a", on_error="raise")
     assert schedule.last() is None
 
     def work(tick: Tick, term: Term) -> None:
@@ -254,7 +254,9 @@ def test_a_schedule_goes_on_in_the_next_term_after_a_loss(
 ) -> None:
     """The lost work notices it by asking, and its tick is not started again."""
     started: list[tuple[float, int]] = []
-    schedule = Schedule(cluster, "s", every=EVERY_S, missed=Missed.SKIP, candidate="a", fenced=True)
+    schedule = Schedule(
+        cluster, "s", every=EVERY_S, missed=Missed.SKIP, candidate="a", fenced=True, on_error="raise"
+    )
 
     def work(tick: Tick, term: Term) -> None:
         started.append((tick.at, term.token))

@@ -106,7 +106,7 @@ def test_blocking_schedule_uses_cron_and_timezone(tmp_path):
             "s",
             cron="0 1,3 * * *",
             timezone="Asia/Kolkata",
-            missed_within="1d",
+            on_error="raise",
             wall=lambda: next(clock, utc("07-01T23:00")),
         )
         with pytest.raises(LookupError) as raised:

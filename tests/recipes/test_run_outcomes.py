@@ -148,7 +148,7 @@ def test_a_failure_that_ends_the_process_is_blamed_on_its_own_run_and_exported_b
 
     async def tell(story):
         options = {"at": times(10, 20, DAY_S), "at_least_once": at_least_once, "missed": Missed.SKIP}
-        _, task = await story.start("a", fails_later, **options)
+        _, task = await story.start("a", fails_later, on_error="raise", **options)
         with pytest.raises(KeyError):
             await task
         await story.start("b", instant, **options)

@@ -360,7 +360,7 @@ def test_an_error_of_the_work_ends_the_run_and_leaves_the_tick_marked_or_not() -
 
         async with lab.connect() as one:
             for at_least_once in (False, True):
-                schedule = diary.schedule(one, at_least_once=at_least_once)
+                schedule = diary.schedule(one, at_least_once=at_least_once, on_error="raise")
                 with pytest.raises(ZeroDivisionError):
                     await schedule.run(fail)
                 last = await schedule.last()
@@ -410,7 +410,7 @@ async def _nothing(tick: Tick, term: Term) -> None: ...
 @pytest.mark.slow
 async def test_a_schedule_reads_the_host_s_clock_by_default(tmp_path: Path) -> None:
     async with incumbent.connect(f"local://{tmp_path / 'x'}", ttl=2.0) as cluster:
-        schedule = Schedule(cluster, "s", every=0.05)
+        schedule = Schedule(cluster, "s", every=0.05, on_error="raise")
         started = list[float]()
 
         async def work(tick: Tick, term: Term) -> None:

@@ -126,7 +126,7 @@ def test_on_stuck_raise_interrupts_a_job_that_never_checks_its_term(form, tmp_pa
         job(*arguments)
 
     with Client(tmp_path, ttl=6) as client:
-        schedule = client.schedule("s", every=0.05, progress_timeout=0.5, on_stuck="raise")
+        schedule = client.schedule("s", every=0.05, progress_timeout=0.5, on_stuck="raise", on_error="raise")
         with pytest.raises(Done):
             schedule.run(job) if form == "run" else asyncio.run(schedule.run_async(async_job))
     assert reasons == [Reason.STUCK]

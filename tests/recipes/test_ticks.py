@@ -11,16 +11,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from incumbent.errors import InvalidInput
+from incumbent.recipes import ticks as ticks_module
 from incumbent.recipes.ticks import (
-    TICKS_MAX,
     Mark,
     Missed,
     Policy,
     Tick,
     decode,
-    due,
     encode,
     every,
+    first_pending,
     next_after,
 )
 
@@ -28,8 +28,12 @@ TEN = every(10)
 NOW = 1_795_000_000.0  # a tick of TEN
 
 
-def policy(missed: Missed, *, on_time: float = 1, within: float = 3600, most: int = 100) -> Policy:
+def policy(missed: Missed, *, on_time: float = 1, within: float | None = 3600, most: int = 100) -> Policy:
     return Policy(missed=missed, on_time=on_time, missed_within=within, missed_max=most)
+
+
+def due(ticks, last, now, of):
+    return ticks_module.due(ticks, next_after(ticks, last), now, of)
 
 
 def runs(last: float, now: float, of: Policy) -> list[Tick]:
@@ -68,8 +72,34 @@ def test_what_is_run_of_the_missed_has_bounds() -> None:
     assert [tick.at for tick in runs(last, now, policy(Missed.RUN_ALL, most=2))] == [NOW - 10, NOW]
     assert [tick.at for tick in runs(last, now, policy(Missed.RUN_ALL, within=20))] == [NOW - 10, NOW]
     assert runs(last, now, policy(Missed.RUN_ONCE, within=2)) == []
-    with pytest.raises(InvalidInput, match="^missed_within: "):
-        due(every(0.01), 0, NOW, policy(Missed.RUN_ALL, within=TICKS_MAX))
+
+
+@pytest.mark.parametrize(("missed", "age"), [(Missed.RUN_ONCE, 5), (Missed.RUN_ALL, 995)])
+def test_an_outage_of_any_length_needs_few_calls_to_find_the_newest_ticks(missed, age):
+    calls = []
+
+    def counted(after):
+        calls.append(after)
+        return TEN(after)
+
+    assert due(counted, 0, NOW + 5, policy(missed, within=None)) == Tick(NOW + 5 - age, missed=True)
+    assert len(calls) < 10_000
+
+
+@given(st.sets(st.integers(1, 10**9), min_size=1, max_size=30), st.integers(1, 10))
+def test_the_newest_of_irregular_ticks_are_made_up(times, most):
+    def ticks(after):
+        return min((at for at in times if at > after), default=math.inf)
+
+    assert due(ticks, 0, NOW, policy(Missed.RUN_ONCE, within=None)).at == max(times)
+    assert due(ticks, 0, NOW, policy(Missed.RUN_ALL, within=None, most=most)).at == sorted(times)[-most:][0]
+
+
+@pytest.mark.parametrize(
+    ("expected", "first"), [(10, 10), (3, 10), (-math.inf, 10), (50, 50), (55, 60), (math.inf, math.inf)]
+)
+def test_no_tick_is_pending_before_the_one_that_the_record_expects(expected, first):
+    assert first_pending(TEN, NOW, NOW + expected) == NOW + first
 
 
 @given(st.floats(0, 1e10), st.floats(0, 1e5), st.sampled_from(Missed))

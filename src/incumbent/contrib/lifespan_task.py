@@ -1,4 +1,4 @@
-"""The background task of a lifespan. Stopping it lets a scheduled job finish."""
+"""The background task of a lifespan. Stopping it lets a scheduled job finish, and any work that has asked for the notice."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from incumbent.errors import LeadershipLost
-from incumbent.leadership.campaign.shutdown import STOP_GRACE_S
+from incumbent.leadership.campaign.shutdown import POLL_S
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts.awaited_threads import AwaitedThreads
+from incumbent.leadership.notice import STOP_GRACE_S, Stop, enclosing_stop
+from incumbent.leadership.reasons import State
 from incumbent.system.tasks import start_task
 
 GAP_S_MAX: Final = 30.0
@@ -40,53 +42,70 @@ class LifespanTask:
         assert entering is not None
         self._nested = _nested.setdefault(entering, NestedLifespans())
         self._nested.spent_s = 0.0
-        self.is_stopping = self._is_working = self._is_cancelled = False
+        self.is_stopping = False
+        self._is_working = False
+        self._is_cancelled = False
+        self._stop = Stop()
         self._threads = Workers()  # those that its cancelled work has left running
         self._task = start_task(self._run(campaign), name=name)
 
     async def _run(self, campaign: Callable[[LifespanTask], Coroutine[Any, Any, None]]) -> None:
+        enclosing_stop.set(self._stop)
         with AwaitedThreads(self._threads):
             await campaign(self)
 
     @asynccontextmanager
-    async def working(self) -> AsyncIterator[Callable[[], bool]]:
-        """Surrounds each job, and provides a function that tells whether it is too late to start it.
-
-        None starts while an inner lifespan stops, because this one is probably next.
-        """
+    async def working(self) -> AsyncIterator[None]:
+        """Surrounds each job. None starts while an inner lifespan stops, because this one is probably next."""
         while not self._nested.none_stops.is_set():
             await self._nested.none_stops.wait()
         self._is_working = True
         try:
-            yield lambda: self.is_stopping
+            yield
         except asyncio.CancelledError, LeadershipLost:
             if self.is_stopping:
                 self._cancel()  # or it would campaign again
             raise
         finally:
             self._is_working = False
+        self.end_if_stopping()
+
+    def end_if_stopping(self) -> None:
+        """Call this in the task when its work has finished. Its clean-up is then awaited, and not cancelled."""
         if self.is_stopping:
+            self._is_cancelled = True
             raise asyncio.CancelledError
 
     async def stop(self) -> None:
-        nested, loop = self._nested, asyncio.get_running_loop()
-        self.is_stopping, began_s = True, loop.time()
+        nested = self._nested
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        self.is_stopping = True
+        self._stop.request()
         if began_s - nested.stopped_s > GAP_S_MAX:
             nested.spent_s = 0.0
         nested.none_stops.clear()
         try:
-            if self._is_working:
-                await asyncio.wait({self._task}, timeout=max(0.0, STOP_GRACE_S - nested.spent_s))
+            grace_end_s = began_s + STOP_GRACE_S - nested.spent_s
+            while self._has_work_left() and loop.time() < grace_end_s:
+                await asyncio.wait({self._task}, timeout=POLL_S)
             self._cancel()
             await asyncio.wait({self._task})
             # The server may end the process next, in the middle of a thread's step.
-            spent_s = nested.spent_s + loop.time() - began_s
-            await self._threads.close(max(0.0, STOP_GRACE_S - spent_s))
+            await self._threads.close(max(0.0, grace_end_s - loop.time()))
         finally:
             self._cancel()
+            self._stop.is_requested = False  # tasks that the work has left behind still have its context
             nested.stopped_s = loop.time()
             nested.spent_s += nested.stopped_s - began_s
             nested.none_stops.set()
+
+    def _has_work_left(self) -> bool:
+        """A release counts too, because the server may end the process next."""
+        if self._task.done():
+            return False
+        states = (notice.body.term_state.state for notice in self._stop.awaited_notices())
+        return self._is_working or any(state is not State.OUT for state in states)
 
     def _cancel(self) -> None:
         if not self._is_cancelled:  # a second one would interrupt the job's clean-up

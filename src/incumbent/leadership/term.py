@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from types import TracebackType
@@ -14,17 +13,8 @@ from incumbent.leadership.core.idle_work import IdleWork
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.core.term_state import TermState
 from incumbent.leadership.hosts.body import Body, ThreadMarker
+from incumbent.leadership.notice import Notice
 from incumbent.leadership.reasons import Reason, State
-
-
-class Notice:
-    """Notifies the work that leadership is about to be handed over."""
-
-    def __init__(self) -> None:
-        self.heard = False  # the work has checked at least once, so the handover waits for it
-        self.given = asyncio.Event()
-        self.is_final = False  # the process is stopping, so it is never taken back
-        self.loop = asyncio.events._get_running_loop()  # noqa: SLF001  - the cluster's
 
 
 class Term:
@@ -57,7 +47,7 @@ class Term:
     ) -> None:
         self._term_state = term_state
         self._body = body
-        self._notice = notice or Notice()
+        self._notice = notice or Notice(election, body)
         self.election = election
         self.candidate = candidate
         self.token = claimed.token
@@ -133,22 +123,16 @@ class Term:
 
     @property
     def handover_requested(self) -> bool:
-        """Whether a handover or `incumbent.stop_on_sigterm`'s shutdown has started, so that the work should finish soon.
+        """Whether the work should finish soon, because of SIGTERM, a lifespan's shutdown, a handover or a drain.
 
-        It becomes False again if the handover fails. Code that never checks this flag or calls
-        `wait_handover` is cancelled with no drain period.
+        It becomes False again if a handover fails. Only work that has read this flag or called `wait_handover`
+        gets a grace period in which to finish.
         """
-        self._notice.heard = True
-        return self._notice.is_final or self._notice.given.is_set()
+        return self._notice.ask()
 
     async def wait_handover(self) -> None:
         """Wait until `handover_requested` is True."""
-        notice = self._notice
-        notice.heard = True
-        if notice.loop is None or notice.loop is asyncio.get_running_loop():
-            await notice.given.wait()
-        else:
-            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(notice.given.wait(), notice.loop))
+        await self._notice.wait()
 
     @property
     def state(self) -> State:
@@ -198,7 +182,7 @@ def notice_of(term: Term) -> Notice:
 
 
 @contextmanager
-def between_runs(term: Term, undo: Callable[[], Awaitable[None]] | None = None) -> Iterator[None]:
+def between_runs(term: Term, undo: Callable[[], Awaitable[object]] | None = None) -> Iterator[None]:
     """Surrounds each of a schedule's own waits, which count as progress. See `IdleWork` for `undo`.
 
     Raises LeadershipLost at the end if the term was given up meanwhile, because the event loop was blocked.

@@ -144,7 +144,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         timezone: str | tzinfo | None = None,
         missed: Missed = Missed.RUN_ONCE,
         on_time: Duration = 1.0,
-        missed_within: Duration = 3600.0,
+        missed_within: Duration | None = None,
         missed_max: int = 100,
         at_least_once: bool = False,
         wall: Callable[[], float] = schedule.wall_s,
@@ -154,7 +154,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         healthy: Healthy | None = None,
         progress_timeout: Duration | None = None,
         on_stuck: Literal["raise", "exit", "kill"] | None = None,
-        on_error: Literal["raise", "log"] = "raise",
+        on_error: Literal["raise", "log"] = "log",
     ) -> None:
         make = partial(
             schedule.Schedule,
@@ -183,8 +183,8 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
     def run(self, work: Work) -> None:
         """Campaign and, while leading, call ``work(tick, term)`` in this thread for each tick in turn.
 
-        `work` must call ``term.check()``. By default, any exception from it ends the run, except `LeadershipLost`
-        after the term has ended. Closing the cluster object from another thread also ends the run.
+        `work` must call ``term.check()``. Its exceptions are logged, unless the schedule has ``on_error="raise"``.
+        Closing the cluster object from another thread ends the run.
         """
         reject_async(work)
 
@@ -203,7 +203,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         self._remote.run(run)
 
     async def run_async(self, work: schedule.Work) -> None:
-        """`run` for an async function. It runs in this task, and is cancelled before the lease can expire."""
+        """`run` for an async function. It runs on this event loop, and is cancelled before the lease can expire."""
         await (await self._on_this_loop()).run(work)
 
     async def _on_this_loop(self) -> schedule.Schedule:

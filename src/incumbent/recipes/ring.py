@@ -22,7 +22,7 @@ from incumbent.leadership.campaign.run import WaitingWork
 from incumbent.leadership.campaign.work import LeaderWork
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.state.member_value import read_member
-from incumbent.leadership.term import Term
+from incumbent.leadership.term import Term, notice_of
 from incumbent.recipes.node_cluster import AnyCluster, NodeCluster
 from incumbent.recipes.planned_cell import PlannedCell
 from incumbent.recipes.view import View, decode, encode, is_current, withhold
@@ -75,13 +75,15 @@ class Ring:
                 return await self._coordinate(term)
             async with WaitingWork(partial(self._coordinate, term)):
                 await callbacks.call_async("work", work, term)
-                await asyncio.Event().wait()
+                if notice_of(term).keeps_term_without_work():
+                    await asyncio.Event().wait()
 
         async with self._cluster.connected() as cluster:
             if self._process_id is None:
                 self._process_id = context_of(cluster).environment.rng.randbytes(8).hex().encode()
             leader_work = LeaderWork(lead, awaits_thread=work is not None)
-            await self._election.run(leader_work, value=self._process_id)
+            while True:  # after a handover, campaign again
+                await self._election.run(leader_work, value=self._process_id)
 
     async def views(self) -> AsyncGenerator[View, None]:
         """Yield the current view, if there is one, and then each newer one.

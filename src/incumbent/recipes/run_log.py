@@ -1,7 +1,10 @@
-"""Follows how the runs of a `Schedule` end, for listings and metrics. No decision of the schedule depends on it.
+"""Follows how the runs of a `Schedule` end, for listings and metrics, and finds a recorded run that never began.
 
 The latest `Run` travels in the checkpoint whenever one is written anyway: at a run's start or, with `at_least_once`, at
 its end. Any other record goes to a second cell, through `leadership/reports/run_writer.py`.
+
+A stalled server can apply a checkpoint after its term has ended. Only that term's process knows that the run never began, so
+it reports this in the second cell, with its token. The tick is due again for as long as the checkpoint has that token.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from incumbent.leadership.reports.job_runs import ScheduleReport, recorded_jobs
 from incumbent.leadership.reports.scheduled import MISSED, SCHEDULE_CELL, Run, latest_run, outcome_of
 from incumbent.leadership.state.history import NOT_KNOWN
 from incumbent.leadership.term import Term
+from incumbent.recipes.ticks import Mark, Ticks, decode, next_after, shown
 from incumbent.system.tasks import start_task
 from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
@@ -34,6 +38,8 @@ SOON_S: Final = 2.0
 """If the next checkpoint is due within this time, it replaces a write of the second cell."""
 FIRST_READ_S: Final = 0.25
 """How long a new leader's first run waits for the previous run's outcome, which it carries along."""
+LATE_REPORT_S: Final = 3.5
+"""How long it waits with `Missed.RUN_ALL`, where a later tick would bury one that never began. That covers three reads."""
 READ_AGAIN_S_MIN: Final = 1.0
 READ_AGAIN_S_MAX: Final = 60.0
 """A former leader can report its run's end late. Until then, the pause between two reads doubles up to this."""
@@ -46,6 +52,7 @@ class RunLog:
         self, context: ClientContext, term: Term, wall: Callable[[], float], report: ScheduleReport
     ) -> None:
         self.last: Run | None = None  # the latest record of this term
+        self._not_begun = set[Mark]()  # checkpoints whose runs are known not to have begun
         self._context = context
         self._term = term
         self._wall = wall
@@ -56,6 +63,7 @@ class RunLog:
         self._excused_until = math.inf  # a tick up to this time that didn't run is no fault
         self._is_saved = True
         self._began_s = 0.0
+        self._elected_s = self._loop.time()
         self._reader: asyncio.Task[None] | None = None
 
     # --- the previous term -----------------------------------------------------------------------------------------
@@ -69,24 +77,50 @@ class RunLog:
                 [has_read, self._reader], timeout=FIRST_READ_S, return_when=asyncio.FIRST_COMPLETED
             )
 
+    def is_report_awaited(self) -> bool:
+        """Whether the previous run has no end yet, and this term is so new that its process may still report one."""
+        is_following = self._reader is not None and not self._reader.done() and self.last is None
+        return is_following and self._loop.time() < self._elected_s + LATE_REPORT_S
+
+    def has_never_begun(self, checkpoint: Mark) -> bool:
+        return checkpoint in self._not_begun
+
     async def _follow(
         self, checkpoint: bytes, read: Callable[[], Awaitable[Cell]], has_read: asyncio.Future[None]
     ) -> None:
-        pause_s = READ_AGAIN_S_MIN
-        while True:
-            try:
-                cell = await read()
-            except IncumbentError as error:
-                logger.warning(
-                    "%s: the outcome of the previous run can't be read: %r", self._term.election, error
-                )
-                return
-            if self.last is not None or self._inherit(checkpoint, latest_run(checkpoint, cell.value)):
-                return
-            if not has_read.done():
+        async def read_previous() -> Run | None:
+            return latest_run(checkpoint, (await read()).value)
+
+        try:
+            previous = await read_previous()
+            if self.last is None:
+                self._inherit(checkpoint, previous)
+            if previous is not None and previous.took is None and previous.token != str(self._term.token):
                 has_read.set_result(None)
-            await sleep(pause_s)
+                await self._await_end(checkpoint, previous, read_previous)
+        except IncumbentError as error:
+            logger.warning(
+                "%s: the outcome of the previous run can't be read: %r", self._term.election, error
+            )
+
+    async def _await_end(
+        self, checkpoint: bytes, unfinished: Run, read_previous: Callable[[], Awaitable[Run | None]]
+    ) -> None:
+        """It is only logged after a second read, because a leader that hands over writes its last outcome about now."""
+        pause_s = READ_AGAIN_S_MIN
+        await sleep(pause_s)
+        run = await read_previous()
+        if run is None or run.token != unfinished.token or run.took is None:
+            logger.warning(
+                "%s: %s recorded the run for %s but not its end, so that run may be incomplete",
+                self._term.election,
+                unfinished.by,
+                shown(unfinished.at),
+            )
+        while self.last is None and not self._inherit(checkpoint, run):
             pause_s = min(2 * pause_s, READ_AGAIN_S_MAX)
+            await sleep(pause_s)
+            run = await read_previous()
 
     def _inherit(self, checkpoint: bytes, run: Run | None) -> bool:
         """Return False while that run has no end."""
@@ -94,11 +128,13 @@ class RunLog:
             self._set_error(NOT_KNOWN)
             return False
         self._set_error(None if run is None else run.error)
+        mark = decode(checkpoint)
+        if run is not None and run.at == mark.at and str(mark.token) in run.not_begun:
+            self._not_begun.add(mark)
         for job in recorded_jobs(SCHEDULE_CELL, checkpoint):
             # Nobody knows how long an earlier release's run took, and so which ticks passed during it.
             if job.next_run_ms is not None and (run is not None or job.last_run_ms is None):
-                # Any earlier tick only exists because a deployment has changed the times.
-                self._excused_until = max((job.next_run_ms - 1) / 1000, _end_of(run))
+                self._excused_until = _end_of(run)
         return True
 
     # --- this term -------------------------------------------------------------------------------------------------
@@ -116,8 +152,20 @@ class RunLog:
 
     def began(self, run: Run, *, is_saved: bool) -> None:
         self.last = run
+        self._not_begun.clear()
         self._is_saved = is_saved
         self._began_s = self._loop.time()
+
+    def never_began(self, run: Run) -> None:
+        """Its checkpoint may be stored, now or later. If it isn't, an earlier term's for the same tick may remain."""
+        self._not_begun.add(Mark(run.at, self._term.token))
+        tokens = sorted(str(mark.token) for mark in self._not_begun if mark.at == run.at)
+        number = next(self._numbers)
+        self._finish(replace(run, number=number, took=0.0, error=MISSED, not_begun=tuple(tokens)))
+        self.save()
+        logger.warning(
+            "%s: the run for %s has not begun here, and stays due", self._term.election, shown(run.at)
+        )
 
     def ended(self, error: str | None) -> None:
         assert self.last is not None
@@ -127,10 +175,12 @@ class RunLog:
         self._report.count(outcome_of(error))
         record_end_of_job(error)
 
-    def note_skipped(self, first_tick_after: Callable[[float], float], last_tick: float, now: float) -> None:
-        """Nothing is due, so record any tick since the last one that should have run. A failure isn't replaced."""
-        after = max(last_tick, self._excused_until)
-        if self._error is None and after < now and (at := first_tick_after(after)) <= now:
+    def note_skipped(self, ticks: Ticks, first: float, now: float) -> None:
+        """Nothing is due, so record any tick from `first` on that should have run. A failure isn't replaced."""
+        if self._error is not None or self._excused_until >= now:
+            return
+        at = first if first > self._excused_until else next_after(ticks, self._excused_until)
+        if at <= now:
             self._finish(replace(self.new(at), took=0.0, error=MISSED))
 
     def _finish(self, run: Run) -> None:

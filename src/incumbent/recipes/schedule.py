@@ -4,7 +4,7 @@ The record is one cell. Only the leader's live term can write it, and only over 
 records nothing, and no tick is recorded twice. What that guarantees depends on when the tick is recorded:
 
 - Before the work (the default): a tick is *started* at most once, whatever fails. If the leader dies during the work, the work
-  stays half done.
+  stays half done. A tick whose leader reports that it never began is due again: see `run_log`.
 - After the work (``at_least_once=True``): a tick is repeated until its work was done once. So the work must tolerate being
   repeated. Send the token to its resources, so that a leader that was only stopped cannot continue beside its successor.
 """
@@ -15,7 +15,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, closing, nullcontext, suppress
-from datetime import UTC, datetime, tzinfo
+from datetime import tzinfo
 from functools import partial
 from typing import Any, Final, Literal, NoReturn, TypeAlias, TypeVar
 
@@ -52,7 +52,11 @@ from incumbent.recipes.ticks import (
     due,
     encode,
     every,
+    first_pending,
     next_after,
+    recorded_next,
+    shown,
+    with_next,
 )
 from incumbent.system import callbacks
 from incumbent.system.clock import wall_ms
@@ -79,7 +83,6 @@ REPEAT_S_MAX: Final = 60.0
 
 Work: TypeAlias = Callable[[Tick, Term], Awaitable[object]]
 OnError: TypeAlias = Literal["raise", "log"]
-IsStopping: TypeAlias = Callable[[], bool]
 
 
 def wall_s() -> float:
@@ -108,7 +111,7 @@ class Schedule:
         missed: What to do with ticks that were missed because there was no leader or the previous work took
             too long.
         on_time: How late a tick can start before it is considered missed.
-        missed_within: Missed ticks that are older than this are always skipped.
+        missed_within: Missed ticks that are older than this are always skipped. By default there is no limit.
         missed_max: With `Missed.RUN_ALL`, run only this many of the newest missed ticks.
         at_least_once: Record each tick after its work, so that it is repeated until the work completes. The
             work must be idempotent, and should use the fencing token.
@@ -123,7 +126,7 @@ class Schedule:
         on_stuck: What to do if a run continues after its term has ended, as for `incumbent.Cluster.election`.
         on_error: With ``"log"``, an exception from the work is logged and recorded, and the schedule continues. With
             `at_least_once`, that run is then repeated after a growing pause, for as long as `missed` allows. Async work
-            then runs in a task of the schedule's own.
+            runs in a task of the schedule's own. With ``"raise"``, the exception ends `run`.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -141,7 +144,7 @@ class Schedule:
         timezone: str | tzinfo | None = None,
         missed: Missed = Missed.RUN_ONCE,
         on_time: Duration = 1.0,
-        missed_within: Duration = 3600.0,
+        missed_within: Duration | None = None,
         missed_max: int = 100,
         at_least_once: bool = False,
         wall: Callable[[], float] = wall_s,
@@ -151,7 +154,7 @@ class Schedule:
         healthy: Healthy | None = None,
         progress_timeout: Duration | None = None,
         on_stuck: Literal["raise", "exit", "kill"] | None = None,
-        on_error: Literal["raise", "log"] = "raise",
+        on_error: Literal["raise", "log"] = "log",
     ) -> None:
         self.name = name
         self._logs_errors = check_on_error(on_error) == "log"
@@ -159,6 +162,7 @@ class Schedule:
         self._policy = policy_of(missed, on_time, missed_within, missed_max)
         self._reported = -math.inf  # skipped ticks up to this time have been logged
         self._at_least_once = at_least_once
+        self._must_not_bury_a_tick = self._policy.missed is Missed.RUN_ALL and not at_least_once
         self._wall: Callable[[], float] = lambda: callbacks.call("wall", wall)
         self._context = context_of(cluster)
         self._election = cluster.election(
@@ -173,15 +177,15 @@ class Schedule:
         self._report = ScheduleReport(self._election.name, self._ticks, at_least_once=at_least_once)
         # `run_async` replaces `_lead` and `_ask`, and a lifespan `_around_tick`.
         self._lead: Callable[[LeaderWork], Awaitable[Any]] = self._election.run
-        self._around_tick: Callable[[], AbstractAsyncContextManager[IsStopping]] = _never_stopping
+        self._around_tick: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
 
     async def run(self, work: Work) -> None:
         """Campaign until cancelled and, while leading, await ``work(tick, term)`` for each tick in turn.
 
         A new schedule starts with the first tick after its first leader is elected. `work` is cancelled
-        before the lease can expire. In a handover, it first gets `drain_s` to finish.
+        before the lease can expire. For SIGTERM, a handover or a drain, it first gets a grace period to finish.
 
-        An exception from `work` ends the run and propagates, unless the schedule has ``on_error="log"``.
+        An exception from `work` is logged, unless the schedule has ``on_error="raise"``.
         The failed tick stays recorded, unless `at_least_once` is set.
         """
         if not self._logs_errors:
@@ -227,10 +231,19 @@ class Schedule:
                 if await self._write(term, cell.version, self._record(term, self._wall(), None)) is None:
                     await sleep(RETRY_S)
                 return
-            await runs.resume(cell.value, partial(self._read, OUTCOME_CELL))
-        last = decode(cell.value).at
+            record = self._adapted(cell.value)
+            if record != cell.value:
+                written = await self._write(term, cell.version, record)
+                if written is None:
+                    await sleep(RETRY_S)
+                    return
+                cell = written
+            await runs.resume(record, partial(self._read, OUTCOME_CELL))
+        mark = decode(record)
+        last = mark.at
+        pending = first_pending(self._ticks, last, recorded_next(record))
         repeat_s = REPEAT_S_MIN
-        self._report.resume(cell.value, last)
+        self._report.resume(record, last)
         if (ahead_s := last - self._wall()) > SKEW_S_MAX:
             logger.warning(
                 "schedule %s: the last tick is %.0f s in the future, and nothing runs until then; "
@@ -241,17 +254,21 @@ class Schedule:
         while not term.handover_requested:
             term.check()  # a job that closes its own client is not cancelled
             now = self._wall()
-            tick = due(self._ticks, last, now, self._policy)
-            self._report_skipped(last, math.nextafter(now, math.inf) if tick is None else tick.at)
+            first = mark.at if runs.has_never_begun(mark) else pending
+            tick = due(self._ticks, first, now, self._policy)
+            self._report_skipped(first, math.nextafter(now, math.inf) if tick is None else tick.at)
             if tick is None:
-                following = next_after(self._ticks, max(last, now))
+                following = first if first > now else next_after(self._ticks, now)
                 self._report.waiting(following)
-                runs.note_skipped(partial(next_after, self._ticks), last, now)
+                runs.note_skipped(self._ticks, first, now)
                 runs.save(following - now)
                 await _wait(term, min(following - now, LOOK_S_MAX))
                 continue
-            async with self._around_tick() as is_stopping:
-                recorded = await self._record_and_run(work, tick, term, cell, is_stopping, runs)
+            if self._must_not_bury_a_tick and runs.is_report_awaited():
+                await _wait(term, RETRY_S)
+                continue
+            async with self._around_tick():
+                recorded = await self._record_and_run(work, tick, term, cell, runs)
             if recorded is None:
                 with between_runs(term):
                     await sleep(RETRY_S)
@@ -262,12 +279,24 @@ class Schedule:
                 await _wait(term, min(repeat_s, next_after(self._ticks, now) - now))
                 repeat_s = min(2 * repeat_s, REPEAT_S_MAX)
                 continue
-            last = tick.at
+            mark = Mark(tick.at, term.token)
+            pending = next_after(self._ticks, tick.at)
             cell = recorded
             repeat_s = REPEAT_S_MIN
 
+    def _adapted(self, record: bytes) -> bytes:
+        """If a deployment has changed the times, return a record that expects the next of the new ones."""
+        last = decode(record).at
+        expected = recorded_next(record)
+        now = self._wall()
+        was_missed = expected <= now
+        if was_missed or expected == next_after(self._ticks, last):
+            return record
+        following = next_after(self._ticks, max(last, now - self._policy.on_time))
+        return record if following == expected else with_next(record, following)
+
     async def _record_and_run(
-        self, work: Work, tick: Tick, term: Term, before: Cell, is_stopping: IsStopping, runs: RunLog
+        self, work: Work, tick: Tick, term: Term, before: Cell, runs: RunLog
     ) -> Cell | None:
         """Return the new record, None if it was not written, or `before` if the run has failed and stays due."""
         run = runs.new(tick.at)
@@ -282,35 +311,52 @@ class Schedule:
             if recorded is not None:
                 runs.on_checkpoint()
             return recorded
-        # Jobs that share an event loop are often due together, so another one may hang it during this write.
-        with between_runs(term, undo=partial(self._restore, term, before, None)):
-            recorded = await self._write(term, before.version, self._record(term, tick.at, run))
-            # After a slow write, the run might not have time to finish.
-            if recorded is not None and (term.handover_requested or is_stopping()):
-                await self._restore(term, before, recorded.version)
-                recorded = None
+        recorded = await self._record_start(run, term, before, runs)
         if recorded is not None:
             runs.began(run, is_saved=True)
             await self._run_tick(work, tick, term, runs)
         return recorded
 
-    async def _restore(self, term: Term, before: Cell, version: int | None) -> None:
-        """Leave a tick whose work hasn't begun to the next leader.
+    async def _record_start(self, run: Run, term: Term, before: Cell, runs: RunLog) -> Cell | None:
+        """Return the new record if the run must now begin. In any other case, its tick stays due."""
+        try:
+            # Jobs that share an event loop are often due together, so another one may hang it during this write.
+            with between_runs(term, undo=partial(self._restore, term, before, None)):
+                recorded = await self._write(term, before.version, self._record(term, run.at, run))
+                # After a slow write, the run might not have time to finish.
+                is_too_late = recorded is not None and term.handover_requested
+                if (
+                    recorded is not None
+                    and is_too_late
+                    and await self._restore(term, before, recorded.version)
+                ):
+                    return None
+            term.check()
+        except BaseException:
+            runs.never_began(run)
+            raise
+        if recorded is None or is_too_late:
+            runs.never_began(run)
+            return None
+        return recorded
+
+    async def _restore(self, term: Term, before: Cell, version: int | None) -> bool:
+        """Leave a tick whose work hasn't begun to the next leader, and return whether the engine has confirmed that.
 
         Without a `version`, this also makes the tick's own write fail if that is still on its way. The term must
         then end, because a delayed copy of this write could undo a later tick.
         """
         try:
-            await self._write(term, version, before.value)
+            return await self._write(term, version, before.value) is not None
         except IncumbentError as error:
             logger.warning("schedule %s: a run may be recorded although it never began: %s", self.name, error)
+            return False
 
     async def _run_tick(self, work: Work, tick: Tick, term: Term, runs: RunLog) -> bool:
         """Return False if the work has raised an exception that is only logged."""
         cancellation = CancellationWatch()
         overrun = self._warn_if_overrunning(tick)
         try:
-            term.check()
             self._report.began(tick.at)
             await callbacks.call_async("work", work, tick, term)
         except WorkFinished:
@@ -348,9 +394,10 @@ class Schedule:
         if failure is None and is_ordinary and not is_stopped:
             failure = type(error).__name__  # it has awaited a cancelled task, or lost a lock of its own
         runs.ended(failure or _reason_of(term))
-        is_logged = self._logs_errors and is_ordinary
+        can_never_run = isinstance(error, InvalidInput) and error.field == "work"
+        is_logged = self._logs_errors and is_ordinary and not can_never_run
         if is_logged and failure is not None:
-            logger.error("schedule %s: the run for %s failed", self.name, _shown(tick.at), exc_info=error)
+            logger.error("schedule %s: the run for %s failed", self.name, shown(tick.at), exc_info=error)
             return True
         if is_ordinary and error_of(error) is None:
             self._report_interrupted(tick, term)
@@ -366,32 +413,34 @@ class Schedule:
             logger.warning,
             "schedule %s: the run for %s is still going, and later runs can't start until it ends",
             self.name,
-            _shown(tick.at),
+            shown(tick.at),
         )
 
     def _report_interrupted(self, tick: Tick, term: Term) -> None:
         logger.warning(
             "schedule %s: the run for %s was interrupted (%s) and may be incomplete; %s",
             self.name,
-            _shown(tick.at),
+            shown(tick.at),
             term.reason or CANCELLED,
             "it counts as missed" if self._at_least_once else "it is not repeated",
         )
 
-    def _report_skipped(self, last: float, before: float) -> None:
-        """Log the ticks between these two times, once."""
-        first = next_after(self._ticks, max(last, self._reported))
+    def _report_skipped(self, first: float, before: float) -> None:
+        """Log the ticks from `first` until `before`, once."""
+        if first <= self._reported:
+            first = next_after(self._ticks, self._reported)
         if count := count_ticks(self._ticks, first, before, SKIPPED_COUNT_MAX):
             self._reported = math.nextafter(before, -math.inf)
+            within_s = self._policy.missed_within
             logger.warning(
-                "schedule %s: skipped %s%d missed run(s), starting with the one for %s (missed=%s, "
-                "missed_within=%g s). There was no leader, or the previous run took too long",
+                "schedule %s: skipped %s%d missed run(s), starting with the one for %s (missed=%s%s). "
+                "There was no leader, or the previous run took too long",
                 self.name,
                 "at least " if count == SKIPPED_COUNT_MAX else "",
                 count,
-                _shown(first),
+                shown(first),
                 self._policy.missed,
-                self._policy.missed_within,
+                "" if within_s is None else f", missed_within={within_s:g} s",
             )
 
     def _ask(self, act: Callable[[], Awaitable[T]]) -> Awaitable[T]:
@@ -440,14 +489,6 @@ def _reason_of(term: Term) -> str:
     return str(body_of(term).term_state.reason or CANCELLED)
 
 
-def _never_stopping() -> AbstractAsyncContextManager[IsStopping]:
-    return nullcontext(bool)
-
-
-def _shown(at: float) -> str:
-    return datetime.fromtimestamp(at, UTC).isoformat(" ", "seconds")
-
-
 def ticks_of(
     period: Duration | None, at: Ticks | None, cron: str | None, timezone: str | tzinfo | None
 ) -> Ticks:
@@ -472,13 +513,15 @@ def check_on_error(on_error: OnError) -> OnError:
     return on_error
 
 
-def policy_of(missed: Missed | str, on_time: Duration, missed_within: Duration, missed_max: int) -> Policy:
+def policy_of(
+    missed: Missed | str, on_time: Duration, missed_within: Duration | None, missed_max: int
+) -> Policy:
     """Check the arguments of `Schedule` that concern missed ticks. Raises InvalidInput."""
     if missed not in list(Missed):
         raise InvalidInput("missed", f"is {missed!r}", f"use one of {', '.join(Missed)}")
     return Policy(
         missed=Missed(missed),
         on_time=seconds("on_time", on_time),
-        missed_within=seconds("missed_within", missed_within),
+        missed_within=None if missed_within is None else seconds("missed_within", missed_within),
         missed_max=missed_max,
     )

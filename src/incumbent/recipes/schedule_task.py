@@ -1,7 +1,7 @@
 """Runs a schedule with ``on_error="log"`` in a task of its own, so that a job's stray cancellation doesn't end it.
 
-Before Python 3.13, a `TaskGroup` whose child fails can leave its parent task marked as cancelled. In the caller's task, that
-couldn't be told from a real cancellation, which the job has answered with an exception.
+A library that a job uses can leave its task marked as cancelled. In the caller's task, that couldn't be
+told from a real cancellation, which the job has answered with an exception.
 """
 
 from __future__ import annotations

@@ -6,8 +6,10 @@ Ticks are seconds since 1970, as a wall clock shows them. All processes must com
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Final, TypeAlias
 
@@ -16,7 +18,11 @@ from incumbent.durations import Duration
 from incumbent.errors import InvalidInput
 
 TICKS_MAX: Final = 100_000
-"""At most this many ticks are examined at a time."""
+"""The upper limit of `missed_max`."""
+SEARCH_STEPS_MAX: Final = 64
+"""Halving any span of time this often leaves less than a float can show."""
+JUST_BEFORE_S: Final = 0.001
+"""Asking for the tick after a time this much earlier includes one at that time, even if the function rounds."""
 EVERY_S_MIN: Final = 0.01
 
 Ticks: TypeAlias = Callable[[float], float]
@@ -63,14 +69,22 @@ class Policy:
 
     missed: Missed
     on_time: float
-    missed_within: float
+    missed_within: float | None
     missed_max: int
 
     def __post_init__(self) -> None:
-        for field in ("on_time", "missed_within"):
-            object.__setattr__(self, field, durations.seconds(field, getattr(self, field)))
+        durations.seconds("on_time", self.on_time)
+        if self.missed_within is not None:
+            durations.seconds("missed_within", self.missed_within)
         if not 1 <= self.missed_max <= TICKS_MAX:
             raise InvalidInput("missed_max", f"is {self.missed_max}", f"pass a number from 1 to {TICKS_MAX}")
+
+    @property
+    def age_max(self) -> float:
+        """A tick of this age is skipped."""
+        if self.missed is Missed.SKIP:
+            return self.on_time
+        return math.inf if self.missed_within is None else max(self.on_time, self.missed_within)
 
 
 def every(seconds: Duration) -> Ticks:
@@ -95,28 +109,52 @@ def next_after(ticks: Ticks, after: float) -> float:
     return at
 
 
-def due(ticks: Ticks, last: float, now: float, policy: Policy) -> Tick | None:
-    """Return the tick to start now, if those up to `last` are done, or None if none is due.
+def first_pending(ticks: Ticks, last: float, expected: float) -> float:
+    """Return the first tick after `last`, apart from those before the one that the record has `expected`.
 
-    Raises InvalidInput if more than TICKS_MAX are due.
+    Such earlier ticks only exist because a deployment has changed the times, so nobody has missed them.
     """
-    # Search from the oldest tick that may still be run.
-    back_s = policy.on_time if policy.missed is Missed.SKIP else max(policy.on_time, policy.missed_within)
-    found = list[Tick]()
-    at = next_after(ticks, max(last, now - back_s))
-    while at <= now:
-        if len(found) == TICKS_MAX:
-            raise InvalidInput(
-                "missed_within", f"covers more than {TICKS_MAX} ticks", "use a shorter duration"
-            )
-        found.append(Tick(at, missed=now - at >= policy.on_time))
-        at = next_after(ticks, at)
-    late = sum(tick.missed for tick in found)
-    if policy.missed is Missed.RUN_ONCE and late:
-        return found[-1]
+    first = next_after(ticks, last)
+    if first >= expected or expected == math.inf:
+        return max(first, expected)
+    return next_after(ticks, max(last, expected - JUST_BEFORE_S))
+
+
+def due(ticks: Ticks, first: float, now: float, policy: Policy) -> Tick | None:
+    """Return the tick to start now, if all before `first` are done, or None if none is due."""
+    if first <= (too_old := now - policy.age_max):
+        first = next_after(ticks, too_old)
+    if first > now:
+        return None
+    if now - first < policy.on_time:
+        return Tick(first, missed=False)
     if policy.missed is Missed.RUN_ALL:
-        del found[: max(0, late - policy.missed_max)]
-    return found[0] if found else None
+        at = _first_of_newest(ticks, first, now - policy.on_time, policy.missed_max)
+    else:
+        at = _first_of_newest(ticks, first, now, 1)
+    return Tick(at, missed=now - at >= policy.on_time)
+
+
+def _first_of_newest(ticks: Ticks, first: float, until: float, wanted: int) -> float:
+    """Return the oldest of the `wanted` newest ticks from `first` to `until`. A long outage can span millions."""
+    before = math.nextafter(until, math.inf)
+    if count_ticks(ticks, first, before, wanted + 1) <= wanted:
+        return first
+    too_early = first
+    too_late = until
+    at = first
+    for _ in range(SEARCH_STEPS_MAX):
+        middle = (too_early + too_late) / 2
+        following = next_after(ticks, middle)
+        count = count_ticks(ticks, following, before, wanted + 1)
+        if count < wanted:
+            too_late = middle
+            continue
+        at = following
+        if count == wanted:
+            break
+        too_early = middle
+    return at
 
 
 def count_ticks(ticks: Ticks, first: float, before: float, most: int) -> int:
@@ -127,9 +165,26 @@ def count_ticks(ticks: Ticks, first: float, before: float, most: int) -> int:
     return count
 
 
+def shown(at: float) -> str:
+    return datetime.fromtimestamp(at, UTC).isoformat(" ", "seconds")
+
+
 def encode(mark: Mark, **details: object) -> bytes:
-    """Encode the record, with `details` that only listings read. The token is text, because JSON numbers lose bits above 2**53."""
+    """Encode the record, with `details` such as the next tick. The token is text, because JSON numbers lose bits above 2**53."""
     return json.dumps({"at": mark.at, "token": str(mark.token), **details}, separators=(",", ":")).encode()
+
+
+def recorded_next(value: bytes) -> float:
+    """Return when the record expects the next tick. It is minus infinity before release 0.3.0, which didn't store that."""
+    following = json.loads(value).get("next", -math.inf)
+    return math.inf if following is None else float(following)
+
+
+def with_next(value: bytes, following: float) -> bytes:
+    """Return the record with another next tick."""
+    content = json.loads(value)
+    content["next"] = following if following < math.inf else None
+    return json.dumps(content, separators=(",", ":")).encode()
 
 
 def decode(value: bytes) -> Mark:

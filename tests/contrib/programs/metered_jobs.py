@@ -32,7 +32,7 @@ def hung():
 
 
 def ended():
-    client.schedule("ended", every=1).run(fail)
+    client.schedule("ended", every=1, on_error="raise").run(fail)
 
 
 def blocked():

@@ -252,10 +252,10 @@ async def test_a_schedule_runs_each_tick_once_in_the_callers_task(client, rival)
         ticks.append(tick.at)
         tasks.add(asyncio.current_task())
 
-    async with running(client.schedule("s", every=0.05).run_async(job)) as first:
+    async with running(client.schedule("s", every=0.05, on_error="raise").run_async(job)) as first:
         while len(ticks) < 2:
             await asyncio.sleep(0.01)
-        async with running(rival.schedule("s", every=0.05).run_async(job)) as second:
+        async with running(rival.schedule("s", every=0.05, on_error="raise").run_async(job)) as second:
             first.cancel()
             while second not in tasks:
                 await asyncio.sleep(0.01)

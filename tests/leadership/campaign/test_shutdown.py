@@ -266,7 +266,7 @@ def fail(_, term):
         time.sleep(0.01)
     raise KeyError("failed")
 start("a", daemon=True)
-client.schedule("b", **OPTIONS).run(fail)
+client.schedule("b", on_error="raise", **OPTIONS).run(fail)
 """
     with running(HEAD + program) as leader:
         leader.wait_for("started", 2)
@@ -406,11 +406,12 @@ EXIT_CODES = {
     "one-off run that returns": (0, "client.election('e', one_off=True).run(until_handover)"),
     "block of a service": (0, "hold(client.election('e').campaign())"),
     "run that loses its term": (143, "client.schedule('a', **OPTIONS).run(loses_term)"),
-    "failure that is only logged": (1, FAILS + "client.schedule('a', on_error='log', **OPTIONS).run(job)"),
+    "failure that is only logged": (1, FAILS + "client.schedule('a', **OPTIONS).run(job)"),
     "failure with exit_with_term": (1, FAILS + "client.election('e').run(job, exit_with_term=True)"),
     "APScheduler job that fails": (1, "scheduler(fails_in_a_pool)"),
 }
 EXIT_CODES_AFTER_THE_GRACE = {
+    "lock that ignores the handover": (143, "with client.lock('x') as term: ignores_handover(term)"),
     "work that ignores the handover": (143, "client.election('e').run(ignores_handover)"),
     "returned work with exit_with_term": (0, "client.election('e').run(until_handover, exit_with_term=True)"),
     "thread that never ends": (
@@ -550,9 +551,9 @@ async def test_bad_calls_are_rejected_and_install_nothing():
     assert signal.getsignal(signal.SIGTERM) is before
 
 
-def test_the_manuals_program_finishes_its_job(running):
+def test_the_manuals_program_finishes_its_batch(running):
     (example,) = examples(ROOT / "docs/start/production.md")
     with running(example.text) as worker:
-        worker.wait_for("job started")
-        assert worker.stop() == 0
-    assert worker.lines[-1] == "job finished"
+        worker.wait_for("batch started")
+        assert worker.stop() == -signal.SIGTERM
+    assert worker.lines[-1] == "batch finished"

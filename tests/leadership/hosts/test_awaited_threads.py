@@ -210,7 +210,7 @@ def lead(cluster, job):
 
 def schedule(cluster, job):
     if isinstance(cluster, incumbent.Cluster):
-        return Schedule(cluster, "x", every=0.01).run(job)
+        return Schedule(cluster, "x", every=0.01, on_error="raise").run(job)
     return blocking.Schedule(cluster, "x", every=0.01, on_error="log").run_async(job)
 
 

@@ -49,6 +49,7 @@ from tests.mutants.catalogue.run_outcomes import RUN_OUTCOMES
 from tests.mutants.catalogue.slow_disks import SLOW_WRITES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.stop_snapshots import STOP_SNAPSHOTS
+from tests.mutants.catalogue.stops import STOPS
 from tests.mutants.catalogue.topologies import TOPOLOGIES
 from tests.mutants.catalogue.transfers import TRANSFERS
 from tests.mutants.catalogue.unaware_work import UNAWARE_WORK
@@ -82,6 +83,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *OUTLASTING,
     *CLIENTS,
     *HUNG_WORKERS,
+    *STOPS,
     *PICKLES,
     *OVERDUE,
     *WRITE_OUTAGES,

@@ -78,7 +78,11 @@ CLIENTS = (
         RUN,
     ),
     mutant(
-        "a shutdown cancels a job", "contrib/lifespan_task", "if self._is_working:", "if False:", LIFESPANS
+        "a shutdown cancels a job",
+        "contrib/lifespan_task",
+        "self._has_work_left() and",
+        "False and",
+        LIFESPANS,
     ),
     mutant(
         "a skip without a timeout loses its run",

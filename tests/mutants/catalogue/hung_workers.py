@@ -20,7 +20,7 @@ HUNG_WORKERS = (
     mutant(
         "a run starts during a stop",
         "recipes/schedule",
-        "(term.handover_requested or is_stopping())",
+        "recorded is not None and term.handover_requested",
         "False",
         SCHEDULES,
     ),
@@ -144,7 +144,7 @@ HUNG_WORKERS = (
     mutant(
         "a stop loses its exit code after the main thread's end",
         "leadership/campaign/shutdown",
-        "force_exit_code(exit_code)",
+        "force_exit_code(self.exit_code)",
         "pass",
         f"{SHUTDOWN}test_the_exit_code_reports_a_failed_job_wherever_it_runs[ended main thread]",
     ),

@@ -45,7 +45,10 @@ RUN_OUTCOMES = (
     mutant("a slow read delays the first run", LOG, "timeout=FIRST_READ_S", "timeout=None"),
     mutant("a tick during a long run is skipped", LOG, "        self._excused_until = self._wall()\n", ""),
     mutant(
-        "changed times skip a tick", LOG, "max((job.next_run_ms - 1) / 1000, _end_of(run))", "_end_of(run)"
+        "changed times skip a tick",
+        "recipes/ticks",
+        "if first >= expected or expected == math.inf:\n        return max(first, expected)",
+        "if True:\n        return first",
     ),
     mutant(
         "a failed run is repeated without a growing pause",

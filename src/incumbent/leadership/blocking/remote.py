@@ -12,6 +12,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
 
 from incumbent.leadership.blocking.connection import Connection
 from incumbent.leadership.campaign.contest import no_answer
+from incumbent.leadership.campaign.shutdown import DefaultSigterm
 from incumbent.leadership.campaign.timed_wait import TimedWait
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.hosts.calling_thread import CallingThread
@@ -95,7 +96,8 @@ class Remote(Generic[R]):
         async def there() -> T:
             return await method(self.on(await connection.wait()), here)
 
-        return here.run(connection.portal, there)
+        with DefaultSigterm():
+            return here.run(connection.portal, there)
 
     def read(self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
         """Call a method that returns `unknown` after `outage_s` without a response."""

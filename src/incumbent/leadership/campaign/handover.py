@@ -60,6 +60,10 @@ class LeadingCampaign(Protocol):
         """Tell the body to stop, and wait up to `drain_s` until it has. Does not wait for a body that never asks."""
         ...
 
+    async def step_down(self, reason: Reason) -> None:
+        """Tell the body to stop, and end the term once it has, or after the grace period."""
+        ...
+
     def carry_on(self) -> None:
         """The hand-over failed: the body need not stop."""
         ...

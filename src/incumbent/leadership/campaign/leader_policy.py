@@ -59,6 +59,7 @@ class LeaderPolicy:
         self._room_since_ns: int | None = None
         self._obeyed = ""  # the last hand-over request that this leader accepted
         self._handing: asyncio.Task[Handover] | None = None
+        self._stepping_down: asyncio.Task[None] | None = None
 
     # --- looking --------------------------------------------------------------------------------------------------
 
@@ -101,17 +102,31 @@ class LeaderPolicy:
         queue_lock.has_waiters = len(state.queue) > 1
         queue_lock.was_asked_for |= queue_lock.has_waiters or (woken and now_s > self._own_until_s)
 
-    def _make_room(self, state: ElectionState, step: Yield, now_ns: int) -> Reason | float:
-        """Make room at once, or when the candidates in front of the named successor have stepped back."""
+    def _make_room(self, state: ElectionState, step: Yield, now_ns: int) -> Reason | float | None:
+        """The work gets its grace period, except after `anoint`, which only waits for the candidates in between."""
+        if step.code is not DecisionReason.OTHER_NAMED:
+            self._step_down(step)
+            return None
         chosen = named(state.queue, state.control.successor, state.control)
-        if step.code is DecisionReason.OTHER_NAMED and state.queue[1] != chosen:
+        if state.queue[1] != chosen:
             if self._room_since_ns is None:
                 self._room_since_ns = now_ns
             left_s = ROOM_S - (now_ns - self._room_since_ns) / NS_PER_S
             if left_s > 0:
                 return left_s
-        log.info("%s: stepping down for %s (%s)", self._election, step.to or "other candidates", step.code)
+        self._report_yield(step)
         return REASONS[step.code]
+
+    def _step_down(self, step: Yield) -> None:
+        """In a task of its own, so that the term is still checked during the grace period."""
+        if self._stepping_down is None:
+            self._report_yield(step)
+            self._stepping_down = self._context.tasks.spawn(
+                self._campaign.step_down(REASONS[step.code]), f"incumbent-step-down-{self._election}"
+            )
+
+    def _report_yield(self, step: Yield) -> None:
+        log.info("%s: stepping down for %s (%s)", self._election, step.to or "other candidates", step.code)
 
     def _obey(self, ask: LeaderRequest) -> Reason | None:
         match ask.verb:

@@ -1,6 +1,6 @@
-"""Finds the blocks that an exit would cut off, for the exit code of `stop_on_sigterm`.
+"""Finds the blocks that an exit after SIGTERM would cut off, and those that it should wait for.
 
-Only work that is meant to reach its end counts: the block of a lock, a semaphore or an election with `one_off`. A signal
+Only work that is meant to reach its end can be cut off: the block of a lock, a semaphore or an election with `one_off`. A signal
 handler calls these functions, so they take no lock.
 """
 
@@ -13,6 +13,7 @@ from weakref import WeakValueDictionary
 
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.hosts.block import Block
+from incumbent.leadership.hosts.body import Body
 from incumbent.leadership.hosts.entered_holds import all_running_holds
 
 _clusters: Final = WeakValueDictionary[int, set[CampaignRun]]()
@@ -47,6 +48,16 @@ def blocks_of(campaigns: Iterable[CampaignRun]) -> list[tuple[str, Block]]:
                 (campaign.election, block) for block in campaign.running_blocks() if block not in _excused
             ]
     return found
+
+
+def has_running_block(body: Body) -> bool:
+    return any(block.is_running() and block not in _excused for block in body.workers.unfinished(Block))
+
+
+def is_any_leaving() -> bool:
+    """Whether a member without work is still in its queue, where it would delay the next leader."""
+    campaigns = [each for reference in _clusters.valuerefs() for each in tuple(reference() or ())]
+    return any(not campaign.is_running() and not campaign.running_blocks() for campaign in campaigns)
 
 
 def can_finish(block: Block, exiting_loops: Collection[asyncio.AbstractEventLoop]) -> bool:

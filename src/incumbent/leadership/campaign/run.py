@@ -14,8 +14,9 @@ from incumbent.leadership.campaign.work_campaign import WorkCampaign
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.hosts.awaited_threads import AwaitedThreads
 from incumbent.leadership.hosts.options import SupervisionOptions
+from incumbent.leadership.notice import Notice
 from incumbent.leadership.reasons import RELEASED, YIELDED, Reason
-from incumbent.leadership.term import body_of
+from incumbent.leadership.term import body_of, notice_of
 from incumbent.system import callbacks
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task
@@ -66,9 +67,12 @@ async def _campaigns(
         elected_ns: int | None = None
         finished = False
         result = None
+        notice: Notice | None = None
         try:
             async with WaitingWork(standby) as waiting, campaign as term:
                 elected_ns = clock.now_ns()
+                notice = notice_of(term)
+                notice.follow_stops()
                 # Inside the term, so that a standby which does not end cannot outlast the lease (P25).
                 await waiting.stop()
                 stoppable.set_term(term)
@@ -78,7 +82,8 @@ async def _campaigns(
                     )
                 # Work that has not noticed a loss did not stop because of it, so it is not started again.
                 finished = not campaign.body_was_told
-                return cast(T, result)
+                if not _has_made_way(notice):
+                    return cast(T, result)
         except WorkFinished as ended:
             finished = True
             result = ended.result
@@ -87,7 +92,7 @@ async def _campaigns(
             was_removed = finished and lost.reason is Reason.EVICTED
             if campaign.ended_for in RELEASED - YIELDED - {Reason.RESIGNED} and not was_removed:
                 raise
-        if finished:
+        if finished and not _has_made_way(notice):
             if not leader_work.is_ours and (reason := campaign.unnoticed_loss) is not None:
                 raise LeadershipLost(
                     reason, "the work finished without noticing; another leader may have run"
@@ -97,6 +102,11 @@ async def _campaigns(
             backoff.reset()
         stoppable.set_term(None)
         await backoff.pause()
+
+
+def _has_made_way(notice: Notice | None) -> bool:
+    """Whether the work has returned for a drain or a preemption. Its process must remain a candidate for later."""
+    return notice is not None and notice.was_seen and notice.reason is not Reason.HANDED_OVER
 
 
 class WaitingWork:

@@ -1,8 +1,9 @@
-"""`stop_on_sigterm`: stops every `Election.run` of the process, and then ends it.
+"""On SIGTERM, stops every `Election.run` of the process, and then ends it.
 
-1. The signal handler tells each run. A candidate leaves, and a leader's work is notified as in a handover.
-2. A thread waits for those runs. After the grace period, it ends the terms that remain.
-3. It sends the signal again, and this time the handler raises SystemExit, as every blocking `run` then does.
+1. The signal handler gives every term its notice, and tells each run. A candidate leaves.
+2. A thread waits for those runs, and for blocks that have asked for the notice. After the grace period, it ends their terms.
+3. By default, it then ends the process by the signal. With `stop_on_sigterm` or in a container's first process, it sends
+   the signal again, and this time the handler raises SystemExit, as every blocking `run` then does.
 4. If the process is still there, the thread ends it. Its members stay in their queues until it is dead.
 
 A run that has stopped never returns, because its caller would end the program while other jobs are running.
@@ -19,10 +20,10 @@ import sys
 import threading
 import weakref
 from asyncio import events
-from collections.abc import Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from types import FrameType
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import Unsupported
@@ -31,7 +32,14 @@ from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.hosts.body import BlockFailed, WorkEnded
 from incumbent.leadership.hosts.calling_thread import exit_other_threads
-from incumbent.leadership.hosts.sigterm import EXIT_TERMINATED, handle_sigterm
+from incumbent.leadership.hosts.sigterm import (
+    EXIT_TERMINATED,
+    TemporaryHandler,
+    end_by_sigterm,
+    handle_sigterm,
+    may_set_handler,
+)
+from incumbent.leadership.notice import STOP_GRACE_S, Notice, Stop, process_stop
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.reports.scheduled import RunOutcome, outcome_of
 from incumbent.leadership.support.environment import log, log_aside
@@ -44,12 +52,11 @@ from incumbent.system.portal import Portal
 
 T = TypeVar("T")
 
-STOP_GRACE_S: Final = 8.0
-"""How long a shutdown waits for running jobs, all together. Docker kills the process after 10 s."""
 CLEAN_UP_S: Final = 0.75
 """After the grace period, cancelled work gets this long to end, and then the program as long again to exit."""
 POLL_S: Final = 0.01
 """How often a shutdown checks its runs, and repeats its signal."""
+FLUSH_S_MAX: Final = 0.1
 EXIT_FAILED: Final = 1
 
 _runs: Final = set["weakref.ref[StoppableRun]"]()
@@ -59,34 +66,50 @@ _stopped: Final = set[asyncio.Future[Any]]()
 
 
 def stop_on_sigterm(grace: Duration = STOP_GRACE_S) -> None:
-    """Make SIGTERM stop this process's elections and schedules gracefully, and then exit.
+    """Make SIGTERM stop this process's work gracefully from now on, and then exit with a code that reports the result.
 
-    Call it in the main thread, before `run` or `run_async`. It replaces any handler for that signal, and a forked
-    child gets the previous one back.
+    After the signal, candidates leave, and each schedule finishes its current run. Other work sees
+    `Term.handover_requested`. An election's work that has never read that loses its term immediately. An exception
+    from the work is only logged now.
 
-    After the signal, candidates leave, and each schedule finishes its current run. An election's work sees
-    `Term.handover_requested`, or loses its term immediately if it has never checked that. An exception from the work
-    is only logged now. Once all of them have stopped, `SystemExit` is raised in the main thread, and wherever `run`
-    or an event loop with `run_async` runs.
+    A `run` or `run_async` in the main thread does the same by itself if the program has no handler, and then ends the
+    process by the signal. After this call, `SystemExit` is raised instead: in the main thread, and wherever `run` or an
+    event loop with `run_async` runs.
+
+    Call it in the main thread. It replaces any handler for that signal, and a forked child gets the previous one back.
 
     The exit code is 1 if work has failed during the stop, and 143 if work was cut off. Otherwise it is 0.
 
     Args:
-        grace: How long the work has to finish before its term ends. The process exits at most 1.5 seconds later,
-            if necessary without its clean-up.
+        grace: How long the work has to finish before its term ends, also in a drain. After SIGTERM, the process
+            exits at most 1.5 seconds later, if necessary without its clean-up.
 
     Raises:
         InvalidInput: `grace` is not a duration.
         Unsupported: It was not called in the main thread.
     """
     grace_s = seconds("grace", grace, least=0)
-    if threading.current_thread() is not threading.main_thread():
+    if not may_set_handler():
         raise Unsupported("only the main thread can handle signals; call stop_on_sigterm() there")
     _shutdown.install(grace_s)
 
 
+class DefaultSigterm:
+    """Handles SIGTERM during a ``with`` block in the main thread, unless the program has a handler.
+
+    It isn't a `contextmanager`, which replaces an exception whose attributes are read-only with its own.
+    """
+
+    def __enter__(self) -> None:
+        if may_set_handler():
+            _shutdown.add_user(self)
+
+    def __exit__(self, *_: object) -> None:
+        _shutdown.remove_user(self)
+
+
 def is_stopping() -> bool:
-    return _shutdown.is_requested
+    return process_stop.is_requested
 
 
 def record_end_of_job(error: str | None) -> None:
@@ -112,6 +135,12 @@ def code_of_immediate_exit(own: Term) -> int:
     return _shutdown.exit_code
 
 
+def exit_immediately(exit_code: int) -> NoReturn:
+    if _shutdown.ends_by_signal:
+        end_by_sigterm()
+    os._exit(exit_code)
+
+
 def _record_unfinished_work(apart_from: Term | None = None) -> None:
     """The process is about to end."""
     if not is_stopping():
@@ -132,7 +161,7 @@ def record_closing(campaigns: Iterable[CampaignRun]) -> None:
 
 
 def _record_cut_off(name: str) -> None:
-    if not _shutdown.exit_code:
+    if not _shutdown.code_of_loss:
         _report(logging.WARNING, "%s: the program exits after SIGTERM, although this is still held", name)
     _record_cut_off_job()
 
@@ -162,10 +191,9 @@ class StoppableRun:
         entry = weakref.ref(self)
         _runs.add(entry)
         try:
-            with suppress(Stopping):
+            with DefaultSigterm(), suppress(Stopping):
                 return await self._until_stopped(campaigns)
-            if self._context.loop is self.loop:
-                await self._context.history_writer.flush()  # the end of this loop would cancel its writes
+            await self._context.flush_history()
             open_jobs.excuse_enclosing_blocks()
             self._has_stopped = True
             never: asyncio.Future[T] = self.loop.create_future()
@@ -228,9 +256,7 @@ class StoppableRun:
             if (term := self.term) is None:
                 self.loop.call_soon_threadsafe(self._stop_waiting)
                 return
-            notice = notice_of(term)
-            notice.is_final = True
-            (notice.loop or self.loop).call_soon_threadsafe(self._notify, term)
+            self._context.loop.call_soon_threadsafe(self._end_unless_heard, term)
 
     def end_term(self) -> None:
         if (term := self.term) is not None and not self._exits:
@@ -240,68 +266,105 @@ class StoppableRun:
         if self.term is None and self._waiting is not None:
             self._waiting.reschedule(0)
 
-    def _notify(self, term: Term) -> None:
-        notice = notice_of(term)
-        notice.given.set()
-        if not notice.heard:
+    def _end_unless_heard(self, term: Term) -> None:
+        if not notice_of(term).heard:
             self.end_term()
 
 
 class _Shutdown:
-    """The signal handler and the thread of `stop_on_sigterm`."""
+    """The signal handlers, and the thread that ends the process."""
 
     def __init__(self) -> None:
-        self.is_requested = False
-        self.exit_code = 0
+        self.code_of_loss = 0
+        self.ends_by_signal = False  # the signal has reached the default handler
         self._may_exit = False
-        self._grace_s = STOP_GRACE_S
-        self._requests = native.new_queue()
+        self._is_installed = False  # by `stop_on_sigterm`
+        self._users = set[DefaultSigterm]()
+        self._default_handler = TemporaryHandler(self._on_unhandled_signal)
+        self._requests = native.new_queue()  # True for a stop, and False to end the thread
         self._thread: BackgroundThread | None = None
         call_in_child(self)
 
+    @property
+    def exit_code(self) -> int:
+        """The default handler never reports success, because the rest of the program may be unfinished."""
+        return EXIT_TERMINATED if self.ends_by_signal else self.code_of_loss
+
     def install(self, grace_s: float) -> None:
-        self._grace_s = grace_s
+        process_stop.grace_s = grace_s
+        self._is_installed = True
+        self._start_thread()
         handle_sigterm(self._on_signal)
+
+    def add_user(self, user: DefaultSigterm) -> None:
+        self._users.add(user)
+        if self._default_handler.is_needed:
+            self._start_thread()
+            self._default_handler.set()
+
+    def remove_user(self, user: DefaultSigterm) -> None:
+        self._users.discard(user)
+        if self._users or is_stopping() or not may_set_handler():
+            return
+        self._default_handler.remove()
+        if self._thread is not None and not self._is_installed:
+            self._requests.put(False)
+            self._thread.join()
+            self._thread = None
+
+    def _start_thread(self) -> None:
+        """In advance, because the process may be unable to start a thread when the signal arrives."""
         if self._thread is None:
-            atexit.register(_record_unfinished_work)  # the main code may end by itself during the stop
-            # Started now, because the process may be unable to start a thread when the signal arrives.
             self._thread = BackgroundThread("incumbent-shutdown", self._supervise)
 
     def on_forked(self) -> None:
         """The child has no such thread."""
         _runs.clear()
         open_jobs.forget_campaigns()
+        Stop.__init__(process_stop)
         _Shutdown.__init__(self)
 
     def record_loss(self, exit_code: int) -> None:
         """The first loss decides, because work that was cut off often fails too."""
-        if self.is_requested and not self.exit_code:
-            self.exit_code = exit_code
-            force_exit_code(exit_code)  # the program may end without our SystemExit, or be raising it already
+        if is_stopping() and not self.code_of_loss:
+            self.code_of_loss = exit_code
+            # The program may end without our SystemExit, or be raising it already.
+            force_exit_code(self.exit_code)
+
+    def _on_unhandled_signal(self, number: int, frame: FrameType | None) -> None:
+        if not is_stopping():
+            if not self._users or self._thread is None:  # the program has put it back after the last run
+                end_by_sigterm()
+                sys.exit(EXIT_TERMINATED)
+            self.ends_by_signal = True
+            force_exit_code(EXIT_TERMINATED)
+        self._on_signal(number, frame)
 
     def _on_signal(self, _signal: int, _frame: FrameType | None) -> None:
         if self._may_exit:
             self._may_exit = False  # a further signal would interrupt the program's clean-up
             _raise_exit()
-        elif not self.is_requested:
-            self.is_requested = True
-            self._requests.put(None)
+        elif not is_stopping():
+            process_stop.request()
+            atexit.register(_record_unfinished_work)  # the main code may end by itself during the stop
+            self._requests.put(True)
             for run in _live_runs():
                 run.stop()
 
     def _supervise(self) -> None:
-        self._requests.get()
-        grace_end_s = native.time.monotonic() + self._grace_s
-        _report(logging.INFO, "stopping after SIGTERM; running work has %g s to finish", self._grace_s)
-        _wait_for_runs(grace_end_s)
-        for run in _live_runs():
-            if run.delays_exit and (term := run.term) is not None:
-                if run.is_working:
-                    _record_cut_off_job()
-                    text = "%s: the work has not finished %g s after SIGTERM, so it is stopped"
-                    _report(logging.WARNING, text, term.election, self._grace_s)
-                run.end_term()
-        _wait_for_runs(grace_end_s + CLEAN_UP_S)
+        if not self._requests.get():
+            return
+        grace_end_s = native.time.monotonic() + process_stop.grace_s
+        _report(logging.INFO, "stopping after SIGTERM; running work has %g s to finish", process_stop.grace_s)
+        _wait_while(_is_work_left, grace_end_s)
+        _end_remaining_terms()
+        _wait_while(_is_work_left, grace_end_s + CLEAN_UP_S)
+        if self.ends_by_signal:
+            # Unlike SystemExit, the signal closes no cluster.
+            _wait_while(open_jobs.is_any_leaving, min(native.time.monotonic(), grace_end_s) + CLEAN_UP_S)
+            _record_unfinished_work()
+            _flush_output(FLUSH_S_MAX)
+            end_by_sigterm()
         self._may_exit = True
         while native.time.monotonic() < grace_end_s + 2 * CLEAN_UP_S:
             if self._may_exit:  # Python misses a signal that arrives just before a blocking call
@@ -311,7 +374,7 @@ class _Shutdown:
             _report(
                 logging.WARNING, "the program has not ended after SIGTERM, so it exits without its clean-up"
             )
-            BackgroundThread("incumbent-flush", sys.stdout.flush).join(POLL_S)  # a full pipe would block it
+            _flush_output(FLUSH_S_MAX)
         finally:
             os._exit(self.exit_code or EXIT_TERMINATED)
 
@@ -332,9 +395,44 @@ def _report(level: int, text: str, *values: object) -> None:
         log.log(level, text, *values)
 
 
-def _wait_for_runs(until_s: float) -> None:
-    while native.time.monotonic() < until_s and any(run.delays_exit for run in _live_runs()):
+def _awaited_blocks() -> list[Notice]:
+    """Return the notices of the locks, semaphores and campaigns whose running blocks have asked for them."""
+    terms = (run.term for run in _live_runs())
+    of_runs = {notice_of(term) for term in terms if term is not None}
+    notices = (notice for notice in process_stop.awaited_notices() if notice not in of_runs)
+    return [notice for notice in notices if open_jobs.has_running_block(notice.body)]
+
+
+def _is_work_left() -> bool:
+    return any(run.delays_exit for run in _live_runs()) or bool(_awaited_blocks())
+
+
+def _wait_while(condition: Callable[[], bool], until_s: float) -> None:
+    while native.time.monotonic() < until_s and condition():
         native.sleep(POLL_S)
+
+
+def _end_remaining_terms() -> None:
+    for run in _live_runs():
+        if run.delays_exit and (term := run.term) is not None:
+            if run.is_working:
+                _report_overrun(term.election)
+            run.end_term()
+    for notice in _awaited_blocks():
+        _report_overrun(notice.election)
+        notice.body.term_state.end(Reason.HANDED_OVER)
+
+
+def _report_overrun(name: str) -> None:
+    _record_cut_off_job()
+    text = "%s: the work has not finished %g s after SIGTERM, so it is stopped"
+    _report(logging.WARNING, text, name, process_stop.grace_s)
+
+
+def _flush_output(timeout_s: float) -> None:
+    """In another thread, because a full pipe would block it."""
+    with suppress(RuntimeError, AttributeError):  # no thread can be started, or there is no standard output
+        BackgroundThread("incumbent-flush", sys.stdout.flush).join(timeout_s)
 
 
 def _signal_main_thread() -> None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import os
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import (
@@ -27,7 +26,12 @@ from functools import partial
 from typing import Any, Final, NoReturn, TypeAlias, TypeVar
 
 from incumbent.errors import InvalidInput, LeadershipLost
-from incumbent.leadership.campaign.shutdown import code_of_immediate_exit, is_stopping, record_failed_job
+from incumbent.leadership.campaign.shutdown import (
+    code_of_immediate_exit,
+    exit_immediately,
+    is_stopping,
+    record_failed_job,
+)
 from incumbent.leadership.campaign.stop_timer import StopTimer
 from incumbent.leadership.campaign.work_campaign import WorkCampaign
 from incumbent.leadership.hosts.body import EXIT_CODE, WorkEnded
@@ -36,7 +40,7 @@ from incumbent.leadership.hosts.leftovers import Leftovers, is_our_module
 from incumbent.leadership.hosts.options import GRACE_PARTS, OnStuck, SupervisionOptions
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.term import Term, body_of, was_told
+from incumbent.leadership.term import Term, body_of, notice_of, was_told
 from incumbent.system import callbacks
 
 T = TypeVar("T")
@@ -198,7 +202,7 @@ class LeaderWork:
             # The garbage collector closes this coroutine if its event loop was closed first.
             if leftovers is not None and not shuts_down and not isinstance(sys.exception(), GeneratorExit):
                 self._warn_about(leftovers.running(), term)
-        if stays:
+        if exits or (stays and notice_of(term).keeps_term_without_work()):
             body_of(term).expects_progress = exits  # such work continues in the background
             await cancellation.wait()
         return result
@@ -233,7 +237,7 @@ class LeaderWork:
             report("%s: this process exits with its term (%s)", term.election, reason)
             sys.stdout.flush()
         finally:
-            os._exit(exit_code)
+            exit_immediately(exit_code)
 
 
 def name_of(work: object) -> str:

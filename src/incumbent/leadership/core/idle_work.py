@@ -16,7 +16,7 @@ class IdleWork:
     `undo` takes back what was stored for work that now won't begin. It runs before the release.
     """
 
-    def __init__(self, undo: Callable[[], Awaitable[None]] | None = None) -> None:
+    def __init__(self, undo: Callable[[], Awaitable[object]] | None = None) -> None:
         self.undo = undo
         self._ticket = [None]
 

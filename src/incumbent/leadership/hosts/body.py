@@ -60,7 +60,7 @@ class LoopBlocked(WorkEnded):
 
     reason = Reason.LOOP_STALL
 
-    def __init__(self, cause: str, undo: Callable[[], Awaitable[None]] | None) -> None:
+    def __init__(self, cause: str, undo: Callable[[], Awaitable[object]] | None) -> None:
         self.cause = cause
         self.undo = undo
 

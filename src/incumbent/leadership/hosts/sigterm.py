@@ -7,6 +7,7 @@ other process SIGTERM works by default.
 
 from __future__ import annotations
 
+import ctypes
 import os
 import signal
 import sys
@@ -24,15 +25,58 @@ EXIT_TERMINATED: Final = 128 + signal.SIGTERM
 _replaced: Final = list[tuple[Handler, Handler | int]]()
 """Each of our handlers, with the application's that it has replaced. A handler need not be hashable."""
 
+# Unlike `signal`, these see the handlers of C code such as gevent's, and work in any thread.
+_get_c_handler: Final = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int)(("PyOS_getsig", ctypes.pythonapi))
+_set_c_handler: Final = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int, ctypes.c_size_t)(
+    ("PyOS_setsig", ctypes.pythonapi)
+)
+
 
 def end_on_sigterm() -> None:
     """Make SIGTERM end this process as Ctrl-C does, if it is the first process and the program has not set a handler."""
-    if (
-        os.getpid() == 1
-        and threading.current_thread() is threading.main_thread()  # only this thread may set a handler
-        and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
-    ):
+    if os.getpid() == 1 and may_set_handler() and _has_no_handler():
         handle_sigterm(_end)
+
+
+def may_set_handler() -> bool:
+    return threading.current_thread() is threading.main_thread()
+
+
+def _has_no_handler() -> bool:
+    return not _get_c_handler(signal.SIGTERM)  # SIG_DFL is the null pointer
+
+
+def end_by_sigterm() -> None:
+    """End the process as the signal does without a handler. The first process of a container can't, so there this returns."""
+    if os.getpid() != 1:
+        _set_c_handler(signal.SIGTERM, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGTERM)
+
+
+class TemporaryHandler:
+    """A handler that never replaces one of the program's, whichever is set first. Use it in the main thread."""
+
+    def __init__(self, handler: Handler) -> None:
+        self._handler = handler
+        self._c_handler: int | None = None  # Python's own, through which it calls ours
+
+    @property
+    def is_set(self) -> bool:
+        is_ours = signal.getsignal(signal.SIGTERM) == self._handler
+        return is_ours and _get_c_handler(signal.SIGTERM) == self._c_handler
+
+    @property
+    def is_needed(self) -> bool:
+        return self.is_set or _has_no_handler() or signal.getsignal(signal.SIGTERM) is _end
+
+    def set(self) -> None:
+        handle_sigterm(self._handler)
+        self._c_handler = _get_c_handler(signal.SIGTERM)
+
+    def remove(self) -> None:
+        if self.is_set:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            end_on_sigterm()
 
 
 def handle_sigterm(handler: Handler) -> None:
