@@ -15,7 +15,7 @@ def enqueue(tick, term):
         term.check()
         try:
             huey.enqueue(task)
-        except Exception:  # an unhandled error would end the schedule
+        except Exception:  # the other tasks of this minute must still be sent
             logging.exception("Could not enqueue %s", task.name)  # noqa: LOG015
 
 
