@@ -132,6 +132,27 @@ async def test_nested_schedules_share_one_limit_and_start_no_further_job(where, 
     assert len(quick) <= before + 1  # its tick may have been recorded already
 
 
+async def test_an_outer_task_finishes_while_an_inner_one_uses_up_the_grace_period(client, monkeypatch):
+    monkeypatch.setattr(lifespan_task, "STOP_GRACE_S", 1.0)
+    events, began = [], asyncio.Barrier(3)
+
+    async def relay(term):
+        events.append(term.handover_requested)
+        await began.wait()
+        await term.wait_handover()
+        await asyncio.sleep(0)
+        events.append("finished")
+
+    async def idle(term):
+        assert not term.handover_requested
+        await began.wait()
+        await forever()
+
+    async with leader_lifespan(client, "outer", relay)(None), leader_lifespan(client, "inner", idle)(None):
+        await began.wait()
+    assert events == [False, "finished"]
+
+
 async def test_a_schedule_in_another_task_continues_when_one_ends(client):
     ticks = asyncio.Queue()
 

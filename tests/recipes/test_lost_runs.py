@@ -81,7 +81,21 @@ def test_new_times_start_no_extra_run_and_lose_none(play, missed):
     play(tell)
 
 
-def test_a_time_that_was_removed_is_neither_run_nor_overdue(play):
+@pytest.mark.parametrize("missed", [Missed.RUN_ONCE, Missed.RUN_ALL])
+def test_a_missed_run_is_made_up_once_although_its_time_has_moved_forward(play, missed):
+    async def tell(story):
+        _, task = await story.start("a", instant, at=times(10, 100), missed=missed)
+        await until(story, 30)
+        await stop(task)
+        await until(story, 150)
+        await story.start("b", instant, at=times(80, 90, 1000), missed=missed)
+        await until(story, 200)
+        assert ticks_of(story) == [(10, "a"), (90, "b")]
+
+    play(tell)
+
+
+def test_a_time_that_was_removed_is_neither_run_nor_overdue(play, caplog):
     async def tell(story):
         _, task = await story.start("a", instant, at=times(10, 100))
         await until(story, 30)
@@ -89,6 +103,7 @@ def test_a_time_that_was_removed_is_neither_run_nor_overdue(play):
         await story.start("b", instant, at=times(20, 1000))
         job = await story.job(500)
         assert (job.overdue, job.next_run_ms, job.outcome) == (False, 1_000_000, "succeeded")
+        assert "the run for 1970-01-01 00:01:40+00:00 is dropped" in caplog.text
         assert ticks_of(story) == [(10, "a")]
 
     play(tell)

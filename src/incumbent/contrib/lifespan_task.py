@@ -7,7 +7,7 @@ import math
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, Final
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.shutdown import POLL_S
@@ -27,6 +27,7 @@ class NestedLifespans:
     def __init__(self) -> None:
         self.spent_s = 0.0  # by the stops so far
         self.stopped_s = -math.inf  # when the last of them ended
+        self.stops = WeakSet[Stop]()
         self.none_stops = asyncio.Event()
         self.none_stops.set()
 
@@ -46,6 +47,7 @@ class LifespanTask:
         self._is_working = False
         self._is_cancelled = False
         self._stop = Stop()
+        self._nested.stops.add(self._stop)
         self._threads = Workers()  # those that its cancelled work has left running
         self._task = start_task(self._run(campaign), name=name)
 
@@ -57,8 +59,7 @@ class LifespanTask:
     @asynccontextmanager
     async def working(self) -> AsyncIterator[None]:
         """Surrounds each job. None starts while an inner lifespan stops, because this one is probably next."""
-        while not self._nested.none_stops.is_set():
-            await self._nested.none_stops.wait()
+        await self._until_none_stops()
         self._is_working = True
         try:
             yield
@@ -68,10 +69,19 @@ class LifespanTask:
             raise
         finally:
             self._is_working = False
-        self.end_if_stopping()
+        self._end_if_stopping()
 
-    def end_if_stopping(self) -> None:
-        """Call this in the task when its work has finished. Its clean-up is then awaited, and not cancelled."""
+    async def between_terms(self) -> None:
+        """Call this in the task when its work has made way, before it campaigns again."""
+        self._end_if_stopping()
+        await self._until_none_stops()
+
+    async def _until_none_stops(self) -> None:
+        while not self._nested.none_stops.is_set():
+            await self._nested.none_stops.wait()
+
+    def _end_if_stopping(self) -> None:
+        """The work has finished, so the task's clean-up is awaited, and not cancelled."""
         if self.is_stopping:
             self._is_cancelled = True
             raise asyncio.CancelledError
@@ -82,6 +92,8 @@ class LifespanTask:
         began_s = loop.time()
         self.is_stopping = True
         self._stop.request()
+        for stop in nested.stops:  # they share the grace period, which this one may use up
+            stop.announce()
         if began_s - nested.stopped_s > GAP_S_MAX:
             nested.spent_s = 0.0
         nested.none_stops.clear()

@@ -94,6 +94,11 @@ class Stop:
         for notice in self._live_notices():
             notice.give_finally()
 
+    def announce(self) -> None:
+        """Tell the present work that a request is likely to follow. Later terms aren't affected."""
+        for notice in self.awaited_notices():
+            notice.give_finally()
+
     def awaited_notices(self) -> list[Notice]:
         """Return those whose work has asked for them, apart from schedules that are between two runs."""
         return [notice for notice in self._live_notices() if notice.heard and notice.body.expects_progress]

@@ -26,6 +26,7 @@ from incumbent.leadership import connect as asynchronous
 from incumbent.leadership.blocking.blocking import Cluster, connection_of, reject_async
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.blocking.shared_campaign import SharedCampaign
+from incumbent.leadership.campaign.shutdown import DefaultSigterm
 from incumbent.leadership.campaign.work import WorkFinished
 from incumbent.leadership.election import Contender, run_campaigns
 from incumbent.leadership.hosts.calling_thread import CallingThread
@@ -189,7 +190,8 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         reject_async(work)
 
         def marked(tick: Tick, term: Term) -> None:
-            with term.in_this_thread():  # so that ``on_stuck="raise"`` reaches it
+            # An earlier job may have removed our signal handler, as asyncio does after `add_signal_handler`.
+            with DefaultSigterm(), term.in_this_thread():  # so that ``on_stuck="raise"`` reaches it
                 callbacks.call("work", work, tick, term)
             if not was_told(term):
                 raise WorkFinished(None)  # unlike a result, an exception outranks a pending cancellation
@@ -204,7 +206,9 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
 
     async def run_async(self, work: schedule.Work) -> None:
         """`run` for an async function. It runs on this event loop, and is cancelled before the lease can expire."""
-        await (await self._on_this_loop()).run(work)
+        with DefaultSigterm():
+            here = await self._on_this_loop()
+            await here.run(work)
 
     async def _on_this_loop(self) -> schedule.Schedule:
         """Return a copy of the async schedule that only sends its requests through the portal."""

@@ -14,6 +14,7 @@ import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import Context
+from datetime import UTC, datetime
 from itertools import count
 from typing import Final
 
@@ -27,7 +28,7 @@ from incumbent.leadership.reports.job_runs import ScheduleReport, recorded_jobs
 from incumbent.leadership.reports.scheduled import MISSED, SCHEDULE_CELL, Run, latest_run, outcome_of
 from incumbent.leadership.state.history import NOT_KNOWN
 from incumbent.leadership.term import Term
-from incumbent.recipes.ticks import Mark, Ticks, decode, next_after, shown
+from incumbent.recipes.ticks import Mark, Ticks, decode, next_after
 from incumbent.system.tasks import start_task
 from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
@@ -210,6 +211,10 @@ class RunLog:
         self._report.set_failing(is_failing=False)  # a former leader would never hear of the next success
         if self._reader is not None and not self._loop.is_closed():
             self._reader.cancel()
+
+
+def shown(at: float) -> str:
+    return datetime.fromtimestamp(at, UTC).isoformat(" ", "seconds")
 
 
 def _end_of(run: Run | None) -> float:

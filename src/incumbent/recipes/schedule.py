@@ -31,6 +31,7 @@ from incumbent.errors import (
     NotFirst,
     VersionConflict,
 )
+from incumbent.leadership.campaign.shutdown import DefaultSigterm
 from incumbent.leadership.campaign.work import CancellationWatch, LeaderWork, WorkFinished
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.hosts.body import BlockFailed, error_of
@@ -39,7 +40,7 @@ from incumbent.leadership.reports.job_runs import ScheduleReport
 from incumbent.leadership.reports.scheduled import CANCELLED, OUTCOME_CELL, SCHEDULE_CELL, Run
 from incumbent.leadership.term import Term, between_runs, body_of, was_told
 from incumbent.recipes.cron import cron_ticks
-from incumbent.recipes.run_log import RunLog
+from incumbent.recipes.run_log import RunLog, shown
 from incumbent.recipes.schedule_task import ScheduleTask
 from incumbent.recipes.ticks import (
     Mark,
@@ -47,6 +48,7 @@ from incumbent.recipes.ticks import (
     Policy,
     Tick,
     Ticks,
+    adapted_next,
     count_ticks,
     decode,
     due,
@@ -55,7 +57,6 @@ from incumbent.recipes.ticks import (
     first_pending,
     next_after,
     recorded_next,
-    shown,
     with_next,
 )
 from incumbent.system import callbacks
@@ -198,7 +199,8 @@ class Schedule:
             finally:
                 own_task.forget_stray_cancellations(term)
 
-        await own_task.run(partial(self._campaign, isolated), self._election.name)
+        with DefaultSigterm():
+            await own_task.run(partial(self._campaign, isolated), self._election.name)
 
     async def _campaign(self, work: Work) -> NoReturn:
         async def lead(term: Term) -> None:
@@ -288,12 +290,16 @@ class Schedule:
         """If a deployment has changed the times, return a record that expects the next of the new ones."""
         last = decode(record).at
         expected = recorded_next(record)
-        now = self._wall()
-        was_missed = expected <= now
-        if was_missed or expected == next_after(self._ticks, last):
+        following = adapted_next(self._ticks, last, expected, self._wall(), self._policy)
+        if following == expected:
             return record
-        following = next_after(self._ticks, max(last, now - self._policy.on_time))
-        return record if following == expected else with_next(record, following)
+        if following > expected:
+            logger.warning(
+                "schedule %s: its times have changed, so the run for %s is dropped",
+                self.name,
+                shown(expected),
+            )
+        return with_next(record, following)
 
     async def _record_and_run(
         self, work: Work, tick: Tick, term: Term, before: Cell, runs: RunLog

@@ -9,7 +9,6 @@ import json
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Final, TypeAlias
 
@@ -120,6 +119,18 @@ def first_pending(ticks: Ticks, last: float, expected: float) -> float:
     return next_after(ticks, max(last, expected - JUST_BEFORE_S))
 
 
+def adapted_next(ticks: Ticks, last: float, expected: float, now: float, policy: Policy) -> float:
+    """Return the tick that the record should expect. It only differs if a deployment has changed the times."""
+    first = next_after(ticks, last)
+    if first == expected:
+        return expected
+    if expected > now:
+        return next_after(ticks, max(last, now - policy.on_time))
+    if first < expected and first_pending(ticks, last, expected) > now:
+        return _first_of_newest(ticks, first, now, 1)  # it stands in for the missed run, whose time is gone
+    return expected
+
+
 def due(ticks: Ticks, first: float, now: float, policy: Policy) -> Tick | None:
     """Return the tick to start now, if all before `first` are done, or None if none is due."""
     if first <= (too_old := now - policy.age_max):
@@ -163,10 +174,6 @@ def count_ticks(ticks: Ticks, first: float, before: float, most: int) -> int:
     while at < before and count < most:
         count, at = count + 1, next_after(ticks, at)
     return count
-
-
-def shown(at: float) -> str:
-    return datetime.fromtimestamp(at, UTC).isoformat(" ", "seconds")
 
 
 def encode(mark: Mark, **details: object) -> bytes:

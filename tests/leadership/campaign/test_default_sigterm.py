@@ -85,14 +85,38 @@ async def test_the_handler_remains_until_the_last_run_has_ended(client):
     assert handler() is signal.SIG_DFL
 
 
+@pytest.mark.parametrize("kind", ["election", "schedule"])
+async def test_a_server_that_starts_next_finds_the_handler(kind, client):
+    runner = client.election("e") if kind == "election" else client.schedule("s", every="1d")
+    running = asyncio.create_task(runner.run_async(lambda *_: asyncio.Event().wait()))
+    await asyncio.sleep(0)
+    assert callable(handler())
+    running.cancel()
+    await asyncio.wait([running])
+
+
+def test_each_job_gets_the_handler_back_that_an_earlier_one_has_removed(client):
+    found = []
+
+    def job(*_):
+        found.append(signal.signal(signal.SIGTERM, signal.SIG_DFL))
+        if len(found) == 2:
+            raise KeyError
+
+    with pytest.raises(KeyError):
+        client.schedule("s", every=0.01, on_error="raise").run(job)
+    assert all(map(callable, found))
+
+
 async def test_a_run_in_another_thread_sets_no_handler(client):
     assert await asyncio.to_thread(blocking, client, handler) is signal.SIG_DFL
 
 
 HEAD = """
-import faulthandler, os, signal, sys, time, incumbent
+import asyncio, faulthandler, os, signal, sys, time, incumbent
 from incumbent.leadership.notice import process_stop
-election = incumbent.Client(f"local://{os.getcwd()}/engine").election("e")
+client = incumbent.Client(f"local://{os.getcwd()}/engine")
+election = client.election("e")
 def stops(term):
     term.handover_requested
     os.kill(os.getpid(), signal.SIGTERM)
@@ -136,6 +160,31 @@ signal.raise_signal(signal.SIGTERM)
 """,
         -signal.SIGTERM,
         "",
+    ),
+    "a handler that calls the previous one": (
+        """
+def work(term):
+    previous = signal.signal(signal.SIGTERM, lambda *arguments: previous(*arguments))
+    signal.raise_signal(signal.SIGTERM)
+    print(term.handover_requested)
+election.run(work)
+""",
+        0,
+        "False\n",
+    ),
+    "a lock inside work that never reads its own flag": (
+        """
+async def work(_):
+    async with client.lock("l") as term:
+        term.handover_requested
+        signal.raise_signal(signal.SIGTERM)
+        await asyncio.sleep(0.3)
+        print(term.handover_requested)
+    await asyncio.Event().wait()
+asyncio.run(election.run_async(work))
+""",
+        -signal.SIGTERM,
+        "True\n",
     ),
     "a handler in C": (
         """

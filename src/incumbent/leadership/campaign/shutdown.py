@@ -1,7 +1,8 @@
 """On SIGTERM, stops every `Election.run` of the process, and then ends it.
 
-1. The signal handler gives every term its notice, and tells each run. A candidate leaves.
-2. A thread waits for those runs, and for blocks that have asked for the notice. After the grace period, it ends their terms.
+1. The signal handler gives every term its notice, and makes each waiting candidate leave.
+2. A thread waits for the blocks that have asked for the notice, ends the terms of runs that haven't, and waits for all runs.
+   After the grace period, it ends the terms that remain.
 3. By default, it then ends the process by the signal. With `stop_on_sigterm` or in a container's first process, it sends
    the signal again, and this time the handler raises SystemExit, as every blocking `run` then does.
 4. If the process is still there, the thread ends it. Its members stay in their queues until it is dead.
@@ -250,13 +251,14 @@ class StoppableRun:
             return notice_of(term).heard
         return not self._has_stopped
 
-    def stop(self) -> None:
+    def stop_waiting(self) -> None:
         """A signal handler calls this, so it takes no lock."""
         with suppress(RuntimeError):  # the event loop is closed
-            if (term := self.term) is None:
-                self.loop.call_soon_threadsafe(self._stop_waiting)
-                return
-            self._context.loop.call_soon_threadsafe(self._end_unless_heard, term)
+            self.loop.call_soon_threadsafe(self._stop_waiting)
+
+    def end_unless_heard(self) -> None:
+        if (term := self.term) is not None and not notice_of(term).heard:
+            self.end_term()
 
     def end_term(self) -> None:
         if (term := self.term) is not None and not self._exits:
@@ -265,10 +267,6 @@ class StoppableRun:
     def _stop_waiting(self) -> None:
         if self.term is None and self._waiting is not None:
             self._waiting.reschedule(0)
-
-    def _end_unless_heard(self, term: Term) -> None:
-        if not notice_of(term).heard:
-            self.end_term()
 
 
 class _Shutdown:
@@ -332,6 +330,8 @@ class _Shutdown:
             force_exit_code(self.exit_code)
 
     def _on_unhandled_signal(self, number: int, frame: FrameType | None) -> None:
+        if not self._default_handler.is_set:
+            return  # the program's own handler calls its predecessor, and decides itself when to exit
         if not is_stopping():
             if not self._users or self._thread is None:  # the program has put it back after the last run
                 end_by_sigterm()
@@ -349,13 +349,17 @@ class _Shutdown:
             atexit.register(_record_unfinished_work)  # the main code may end by itself during the stop
             self._requests.put(True)
             for run in _live_runs():
-                run.stop()
+                run.stop_waiting()
 
     def _supervise(self) -> None:
         if not self._requests.get():
             return
         grace_end_s = native.time.monotonic() + process_stop.grace_s
         _report(logging.INFO, "stopping after SIGTERM; running work has %g s to finish", process_stop.grace_s)
+        # First, because such a block may be inside the work that is ended next.
+        _wait_while(_awaited_blocks, grace_end_s)
+        for run in _live_runs():
+            run.end_unless_heard()
         _wait_while(_is_work_left, grace_end_s)
         _end_remaining_terms()
         _wait_while(_is_work_left, grace_end_s + CLEAN_UP_S)
@@ -407,7 +411,7 @@ def _is_work_left() -> bool:
     return any(run.delays_exit for run in _live_runs()) or bool(_awaited_blocks())
 
 
-def _wait_while(condition: Callable[[], bool], until_s: float) -> None:
+def _wait_while(condition: Callable[[], object], until_s: float) -> None:
     while native.time.monotonic() < until_s and condition():
         native.sleep(POLL_S)
 
