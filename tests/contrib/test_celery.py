@@ -71,7 +71,7 @@ def test_a_tick_that_a_crash_may_have_lost_is_reported_and_not_repeated(
 def test_a_beat_whose_disk_outlasts_its_lease_sends_nothing(
     election_engine: MemoryEngine, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The task is recorded and not sent yet when the beat is stalled. The next leader reports it."""
+    """The task is recorded and not sent yet when the beat is stalled. It is sent in the next term."""
     sent: list[str] = []
     one = beat(election_engine.url, sent, timedelta(seconds=0.3))
     stalls: list[float] = []
@@ -86,7 +86,7 @@ def test_a_beat_whose_disk_outlasts_its_lease_sends_nothing(
     assert sent == []
     one.sync = lambda: None
     tick_until(one, lambda: sent)
-    assert "may be lost" in caplog.text
+    assert "may be lost" not in caplog.text
     one.close()
 
 

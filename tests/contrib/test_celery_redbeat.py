@@ -98,18 +98,19 @@ def test_standby_of_another_version_leaves_the_schedule_alone_until_it_leads(ser
             wait_for_more(server, "report")
 
 
-def test_leader_that_is_paused_while_saving_a_run_does_not_repeat_it(server):
+def test_leader_that_is_paused_while_saving_a_run_leaves_it_to_its_successor(server):
     (server.directory / "shop.py").write_text(PROGRAM + SETTINGS + PAUSING)
     with server.running(*BEAT, EVERY_S="12", PAUSE="1") as paused:
         server.wait(lambda _: "this process is the leader" in server.log)
         with server.running(*BEAT, EVERY_S="12"):
             server.wait(lambda _: "pausing" in server.log and "may be lost" in server.log)
             time.sleep(1)
-            paused.send_signal(signal.SIGCONT)
-            server.wait(lambda _: "no longer the leader" in server.log)
-            time.sleep(1)
             assert sent(server) == 0
-            server.wait(lambda _: sent(server))  # the next run
+            paused.send_signal(signal.SIGCONT)
+            server.wait(lambda _: "is due again" in server.log)
+            server.wait(lambda _: sent(server), 6)  # sooner than another period
+            time.sleep(1)
+            assert sent(server) == 1
 
 
 def test_recorded_run_is_sent_although_redis_does_not_save_it(server):

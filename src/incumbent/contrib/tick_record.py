@@ -11,6 +11,9 @@ The cell is a JSON object:
 - `errors` (0.4.0), for listings: for each job whose last run is not known to have succeeded, its `ScheduledJob.error`.
 - `took` (0.8.0), for listings: for each entry of `last`, the seconds from the submission of its run to its end, or null.
 - `ran` (0.8.0), for listings: for each job whose last tick was skipped because of an earlier run, when that run was due.
+- `terms` (0.9.0): for a term's token, the indexes in `last` of the ticks that it has recorded and that may not have begun.
+  Without this key, no report in `contrib/unstarted_ticks.py` applies.
+- `owed` (0.9.0): the jobs whose next tick was recorded and taken back, although a scheduler's own store may show it as run.
 
 Release 0.2.0 only knows the first two keys, and a number in parentheses is the later release that added one. A release drops
 the keys that it doesn't know when it writes the cell, so all but the first two are optional.
@@ -23,7 +26,7 @@ import hashlib
 import json
 import secrets
 from collections.abc import Callable, Collection, Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import VersionConflict
@@ -52,11 +55,22 @@ class LastTick(NamedTuple):
     next: float | None = None
     took: float | None = None
     ran: float | None = None
+    token: str | None = None  # of the term that recorded it, until it is known what became of it
+    is_owed: bool = False
 
     @property
     def run_at(self) -> float:
         """When the last run that really began was due."""
         return self.at if self.ran is None else self.ran
+
+
+class UnstartedTick(NamedTuple):
+    """In its term, no tick of the job began at or after `since`. The other fields are the entry before that, if any."""
+
+    since: float
+    at: float | None = None
+    schedule: str = ""
+    host: str | None = None
 
 
 class TickRecord:
@@ -70,6 +84,8 @@ class TickRecord:
         self._open = set[str]()
         self.errors = dict[str, str]()
         self._previous = dict[str, LastTick | None]()  # what the latest `begin` replaced
+        self.due_again = dict[str, LastTick]()  # what `take_back` has removed, until the job's next tick
+        self._unstarted = dict[str, UnstartedTick]()  # taken back here, but perhaps still stored
         self._writer = secrets.token_hex(8)
         self._reported_full = False
 
@@ -78,34 +94,27 @@ class TickRecord:
         value: bytes | None,
         running: Collection[str] = (),
         elsewhere: Callable[[str], int] = lambda _: 0,
+        reports: Mapping[str, Mapping[str, UnstartedTick]] | None = None,
     ) -> None:
         """Take over the stored record, and log the ticks that the previous leader may have lost.
 
         `running` are the jobs that this process began in an earlier term and has not finished.
-        `elsewhere` counts such runs in other processes.
+        `elsewhere` counts such runs in other processes. `reports` is for `take_back`.
         """
         if value is None:
             return
         content = json.loads(value)
         # If this process wrote last, its copy is better: it knows which unconfirmed ticks never began.
         if content.get("writer") != self._writer:
-            schedules = content.get("schedules") or [""] * len(content["last"])
-            unknown = [None] * len(schedules)
-            hosts = [
-                None if index is None else content["hosts"][index] for index in content.get("by", unknown)
-            ]
-            dues = content.get("next", unknown)
-            details = zip(schedules, hosts, dues, content.get("took", unknown), strict=True)
-            self.last = {
-                job: LastTick(at, *detail, ran=content.get("ran", {}).get(job))
-                for (job, at), detail in zip(content["last"].items(), details, strict=True)
-            }
+            self.last = _entries_in(content)
             self._open = set(content["open"])
             self.errors = content.get("errors", {})
             self._previous.clear()
+            self.due_again.clear()
             running = ()  # the open ticks are another process's
+        self.take_back(reports or {})
         for job in sorted(self._open.difference(running)):
-            self.finish(job, NOT_KNOWN)  # so that the next leader does not report it again
+            self._close(job, NOT_KNOWN)  # so that the next leader does not report it again
             if elsewhere(job):
                 logger.warning(
                     "%s: the tick of %s at %s is still running on a former leader",
@@ -121,9 +130,50 @@ class TickRecord:
                 self.last[job].at,
             )
 
+    def take_back(self, reports: Mapping[str, Mapping[str, UnstartedTick]]) -> bool:
+        """Make the ticks due again that never began, as their own terms report by token. Returns whether there are any."""
+        found = dict[str, UnstartedTick]()
+        for token, ticks in reports.items():
+            for job, unstarted in ticks.items():
+                tick = self.last.get(job)
+                if tick is not None and tick.token == token and tick.at >= unstarted.since:
+                    found[job] = unstarted
+        for job, unstarted in found.items():
+            logger.warning(
+                "%s: the tick of %s at %s was recorded but never began, so it is due again",
+                self._election,
+                job,
+                self.last[job].at,
+            )
+            self.due_again[job] = self.last[job]
+            self._drop_entry(job)
+            if unstarted.at is not None:
+                self.last[job] = LastTick(
+                    unstarted.at, unstarted.schedule, unstarted.host, unstarted.since, is_owed=True
+                )
+            self.unsaved = True
+        return bool(found)
+
+    def is_in_doubt(self, job: str) -> bool:
+        """Whether a former leader can still report that the job's last tick never began."""
+        tick = self.last.get(job)
+        return tick is not None and tick.token is not None and job not in self._open
+
+    def on_saved(self) -> None:
+        """The engine has confirmed `dump`, so it applies no earlier write."""
+        self.unsaved = False
+        self._unstarted.clear()
+
+    def take_unstarted(self) -> dict[str, UnstartedTick]:
+        """Return what a term that has ended must report."""
+        unstarted = self._unstarted
+        self._unstarted = {}
+        return unstarted
+
     def begin(self, ticks: Mapping[str, LastTick]) -> None:
         self._previous = {job: self.last.pop(job, None) for job in ticks}
         self.last.update(ticks)
+        self.due_again = {job: tick for job, tick in self.due_again.items() if job not in ticks}
         self._open.update(ticks)
         self.unsaved = True
 
@@ -135,6 +185,8 @@ class TickRecord:
                 next=before.next if before.schedule == tick.schedule else None,
                 took=before.took,
             )
+            if before.at == tick.at:
+                tick = tick._replace(token=before.token, is_owed=before.is_owed)
         if before != tick:
             self.last[job] = tick
             self.unsaved = True
@@ -160,6 +212,7 @@ class TickRecord:
             self.last[job] = self.last[job]._replace(
                 host=previous.host, took=previous.took, ran=previous.run_at
             )
+        self.last[job] = self.last[job]._replace(token=None)
         has_ended = self.last[job].took is not None  # just after the executor rejected this tick
         if has_ended or not runs_here:
             self._open.discard(job)
@@ -169,12 +222,22 @@ class TickRecord:
 
     def undo(self, job: str) -> None:
         """Take back the job's tick, if it is from the latest `begin`."""
+        if job not in self._previous:
+            return
+        tick = self.last.pop(job, None)
+        if (previous := self._previous.pop(job)) is not None:
+            self.last[job] = previous
+        self._open.discard(job)
+        self.unsaved = True
+        if tick is not None:
+            earlier = self._unstarted.get(job)
+            self._unstarted[job] = _unstarted(min(tick.at, earlier.since) if earlier else tick.at, previous)
+
+    def owe(self, job: str, default: LastTick) -> None:
+        """Like `undo`, and mark the entry before that tick, which is `default` if there was none."""
         if job in self._previous:
-            self.last.pop(job, None)
-            if (previous := self._previous.pop(job)) is not None:
-                self.last[job] = previous
-            self._open.discard(job)
-            self.unsaved = True
+            self._previous[job] = (self._previous[job] or default)._replace(is_owed=True)
+            self.undo(job)
 
     def end_run(self, job: str, due: float, error: str | None, took: float) -> None:
         """Only the run that began last decides the outcome. While that is going, an earlier one counts as the previous run."""
@@ -190,6 +253,11 @@ class TickRecord:
                 self._previous[job] = previous._replace(took=took)
 
     def finish(self, job: str, error: str | None = None) -> None:
+        if job in self._open:
+            self.last[job] = self.last[job]._replace(token=None)
+        self._close(job, error)
+
+    def _close(self, job: str, error: str | None) -> None:
         if job in self._open:
             self._open.remove(job)
             self.unsaved = True
@@ -225,10 +293,12 @@ class TickRecord:
 
     def _drop(self, jobs: list[str], count: int) -> None:
         for _ in range(min(count, len(jobs))):
-            job = jobs.pop(0)
-            del self.last[job]
-            self._open.discard(job)
-            self.errors.pop(job, None)
+            self._drop_entry(jobs.pop(0))
+
+    def _drop_entry(self, job: str) -> None:
+        del self.last[job]
+        self._open.discard(job)
+        self.errors.pop(job, None)
 
     def _report_full(self, bytes_max: int) -> None:
         if not self._reported_full:
@@ -248,6 +318,14 @@ class TickRecord:
             "schedules": [tick.schedule for tick in self.last.values()],
             "writer": self._writer,
         }
+        terms = dict[str, list[int]]()
+        for index, tick in enumerate(self.last.values()):
+            if tick.token is not None:
+                terms.setdefault(tick.token, []).append(index)
+        if terms:
+            content["terms"] = terms
+        if owed := [job for job, tick in self.last.items() if tick.is_owed]:
+            content["owed"] = owed
         if details:
             ticks, hosts = self.last.values(), dict[str, int]()
             content["by"] = [None if t.host is None else hosts.setdefault(t.host, len(hosts)) for t in ticks]
@@ -259,6 +337,31 @@ class TickRecord:
             if self.errors:
                 content["errors"] = self.errors
         return json.dumps(content, separators=(",", ":")).encode()
+
+
+def _unstarted(since: float, previous: LastTick | None) -> UnstartedTick:
+    if previous is None:
+        return UnstartedTick(since)
+    return UnstartedTick(since, previous.at, previous.schedule, previous.host)
+
+
+def _entries_in(content: Mapping[str, Any]) -> dict[str, LastTick]:
+    schedules = content.get("schedules") or [""] * len(content["last"])
+    unknown = [None] * len(schedules)
+    hosts = [None if index is None else content["hosts"][index] for index in content.get("by", unknown)]
+    details = zip(schedules, hosts, content.get("next", unknown), content.get("took", unknown), strict=True)
+    tokens = {index: token for token, indexes in content.get("terms", {}).items() for index in indexes}
+    owed = set(content.get("owed", ()))
+    entries = dict[str, LastTick]()
+    for index, ((job, at), detail) in enumerate(zip(content["last"].items(), details, strict=True)):
+        entries[job] = LastTick(
+            at,
+            *detail,
+            ran=content.get("ran", {}).get(job),
+            token=tokens.get(index),
+            is_owed=job in owed,
+        )
+    return entries
 
 
 class TickCell:
