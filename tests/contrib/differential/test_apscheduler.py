@@ -7,6 +7,7 @@ The guide's accepted differences appear here as follows:
 
 - A crash between recording runs and starting them loses them. Each must be logged.
 - While there is no leader for longer than a failover, the plain scheduler is not stepped either.
+- A job without `misfire_grace_time` runs however late, so that is the plain scheduler's default.
 - Restarts do not reset an unchanged job, so the plain scheduler is never restarted.
 - While two versions run side by side, the plain scheduler changes when the new version first leads. Only the
   jobs that it adds to a shared store take effect as soon as it starts.
@@ -165,7 +166,8 @@ class Trial:
         self.expected, self.actual = Counter(), Counter()
         self.history, self.hosts, self.used = [], [], []
         self.old_hosts, self.change = [], None  # during a rollout
-        self.plain = self.prepare(self.plain_class(timezone=self.zone), self.expected, MemoryJobStore())
+        plain = self.plain_class(timezone=self.zone, job_defaults={"misfire_grace_time": None})
+        self.plain = self.prepare(plain, self.expected, MemoryJobStore())
         self.declared = {f"job-{number}": self.new_job() for number in range(self.rng.randint(2, 5))}
         # Its phase depends on when a process starts, and the first run fixes it for all.
         self.declared["steady"] = {"func": report, "trigger": "interval", "hours": 3, "default_id": False}

@@ -67,6 +67,10 @@ class _LeaderScheduler(ReportingScheduler):
     def _ids(self) -> DefaultIds:
         return DefaultIds(self.get_jobs)
 
+    def _configure(self, config: dict[str, Any]) -> None:
+        self._has_default_grace_time = "misfire_grace_time" not in config.get("job_defaults", {})
+        super()._configure(config)
+
     def add_job(
         self,
         func: Callable[..., object] | str,
@@ -82,6 +86,9 @@ class _LeaderScheduler(ReportingScheduler):
         A function's first job is ``module:function``. Further jobs from decorators, or added before `start`,
         get ``#2``, ``#3`` and so on, and `start` removes leftover numbers from a shared store. Further jobs
         added while running get ``@`` and a digest of their arguments and, if necessary, their trigger.
+
+        Unless the job or `job_defaults` sets `misfire_grace_time`, or turns `coalesce` off, a missed run starts
+        however late. That doesn't apply to a one-off job whose date has already passed.
 
         While running, `replace_existing` without an id replaces the function's job with the same arguments.
         For a recurring job, a process's first such call during start-up also replaces one with other arguments.
@@ -177,6 +184,8 @@ class _LeaderScheduler(ReportingScheduler):
 
     def _real_add_job(self, job: Any, jobstore_alias: str, replace_existing: bool) -> None:  # noqa: FBT001
         store = self._lookup_jobstore(jobstore_alias)
+        if self._may_run_late(job):
+            job.misfire_grace_time = None
         if self._is_starting_up():
             self._startup_ids.add(job.id)
         if not is_shared(store):
@@ -195,6 +204,19 @@ class _LeaderScheduler(ReportingScheduler):
         # A one-off job is missing once it has run, so it is never restored.
         if is_shared(store) and replace_existing and not self.running and not is_one_off(job.trigger):
             self._declared[jobstore_alias, job.id] = copy_job(job)
+
+    def _may_run_late(self, job: Any) -> bool:
+        """Whether to replace APScheduler's default of one second, with which an outage would lose the run."""
+        if hasattr(job, "misfire_grace_time") or not self._has_default_grace_time:
+            return False
+        if not getattr(job, "coalesce", self._job_defaults["coalesce"]):
+            return False  # every run of the outage would be made up
+        if not is_one_off(job.trigger):
+            return True
+        due = getattr(job, "next_run_time", None) or job.trigger.run_date
+        # Each process adds its own immediate job at start-up, which must not run days later at a failover.
+        allowed_s = 0 if self._is_starting_up() else self._job_defaults["misfire_grace_time"]
+        return bool(time.time() - due.timestamp() < allowed_s)
 
     def _prepare_in_memory(self, job: Any) -> None:
         self._reject_one_off_on_standby(job)
