@@ -14,6 +14,8 @@ The cell is a JSON object:
 - `terms` (0.9.0): for a term's token, the indexes in `last` of the ticks that it has recorded and that may not have begun.
   Without this key, no report in `contrib/unstarted_ticks.py` applies.
 - `owed` (0.9.0): the jobs whose next tick was recorded and taken back, although a scheduler's own store may show it as run.
+- `keep` (0.9.0): for jobs without a next run, the Unix time until which another process could still start the last one.
+- `forgotten` (0.9.0): the latest time of any entry that was dropped. A job without an entry may have run until then.
 
 Release 0.2.0 only knows the first two keys, and a number in parentheses is the later release that added one. A release drops
 the keys that it doesn't know when it writes the cell, so all but the first two are optional.
@@ -25,6 +27,7 @@ import asyncio
 import hashlib
 import json
 import secrets
+import time
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -41,6 +44,8 @@ logger = get_logger(__name__)
 CELL: Final = SCHEDULER_CELL
 JOBS_MAX: Final = 2000
 """Above this many entries, the oldest entries of jobs that are no longer scheduled are dropped."""
+FINISHED_MAX: Final = 100
+"""The same for the jobs that have finished and that nobody can start again, because each write repeats every entry."""
 
 
 def digest(text: str) -> str:
@@ -57,6 +62,7 @@ class LastTick(NamedTuple):
     ran: float | None = None
     token: str | None = None  # of the term that recorded it, until it is known what became of it
     is_owed: bool = False
+    keep_until: float | None = None
 
     @property
     def run_at(self) -> float:
@@ -78,6 +84,7 @@ class TickRecord:
 
     def __init__(self, election: str, scheduled: Callable[[], Collection[str]]) -> None:
         self.last = dict[str, LastTick]()
+        self.forgotten = 0.0
         self.unsaved = False
         self._election = election
         self._scheduled = scheduled
@@ -107,6 +114,7 @@ class TickRecord:
         # If this process wrote last, its copy is better: it knows which unconfirmed ticks never began.
         if content.get("writer") != self._writer:
             self.last = _entries_in(content)
+            self.forgotten = max(self.forgotten, content.get("forgotten", 0.0))
             self._open = set(content["open"])
             self.errors = content.get("errors", {})
             self._previous.clear()
@@ -272,6 +280,7 @@ class TickRecord:
 
     def dump(self, bytes_max: int) -> bytes:
         """Return the value to store, dropping the least useful entries if the record is too large."""
+        self._forget_finished()
         if len(self.last) <= JOBS_MAX and len(value := self._encode(details=True)) <= bytes_max:
             return value
         needed = {*self._scheduled(), *self._previous}
@@ -291,9 +300,20 @@ class TickRecord:
                 self._drop(list(self.last), count)
         return value
 
+    def _forget_finished(self) -> None:
+        finished = [job for job, tick in self.last.items() if tick.next is None and tick.took is not None]
+        if len(finished) <= FINISHED_MAX:
+            return
+        needed = self._open.union(self._scheduled())
+        now = time.time()
+        unneeded = [job for job in finished if job not in needed and (self.last[job].keep_until or 0.0) < now]
+        self._drop(unneeded, len(unneeded) - FINISHED_MAX)
+
     def _drop(self, jobs: list[str], count: int) -> None:
         for _ in range(min(count, len(jobs))):
-            self._drop_entry(jobs.pop(0))
+            job = jobs.pop(0)
+            self.forgotten = max(self.forgotten, self.last[job].at)
+            self._drop_entry(job)
 
     def _drop_entry(self, job: str) -> None:
         del self.last[job]
@@ -326,6 +346,8 @@ class TickRecord:
             content["terms"] = terms
         if owed := [job for job, tick in self.last.items() if tick.is_owed]:
             content["owed"] = owed
+        if self.forgotten:
+            content["forgotten"] = self.forgotten
         if details:
             ticks, hosts = self.last.values(), dict[str, int]()
             content["by"] = [None if t.host is None else hosts.setdefault(t.host, len(hosts)) for t in ticks]
@@ -334,6 +356,8 @@ class TickRecord:
                 content["took"] = [tick.took for tick in ticks]
             if ran := {job: tick.ran for job, tick in self.last.items() if tick.ran is not None}:
                 content["ran"] = ran
+            if keep := {job: tick.keep_until for job, tick in self.last.items() if tick.keep_until}:
+                content["keep"] = keep
             if self.errors:
                 content["errors"] = self.errors
         return json.dumps(content, separators=(",", ":")).encode()
@@ -360,6 +384,7 @@ def _entries_in(content: Mapping[str, Any]) -> dict[str, LastTick]:
             ran=content.get("ran", {}).get(job),
             token=tokens.get(index),
             is_owed=job in owed,
+            keep_until=content.get("keep", {}).get(job),
         )
     return entries
 

@@ -223,6 +223,8 @@ class _LeaderScheduler(ReportingScheduler):
         chosen = getattr(job, "next_run_time", None)
         if is_one_off(job.trigger):
             self._warn_on_standby(f"job {job.id}")
+            if self._is_starting_up():
+                self._needs_catch_up = True
         elif self._is_starting_up():
             self._needs_catch_up = True
             if chosen is not None:
