@@ -69,18 +69,19 @@ async def test_start_does_not_wait_for_the_engine_and_logs_a_rejection(new, capl
     scheduler.shutdown()
 
 
-async def test_shutdown_cancels_coroutines_and_hands_over(new):
+async def test_shutdown_cancels_coroutines_after_the_grace_period_and_hands_over(new):
     async def forever():
         note("began")
         await asyncio.Event().wait()
 
-    scheduler = new(kind=AsyncIOScheduler, handover_timeout="1h")
+    scheduler = new(kind=AsyncIOScheduler, handover_timeout=0.2)
     scheduler.add_listener(lambda event: note(type(event.exception)), EVENT_JOB_ERROR)
     scheduler.add_job(forever, id="forever")
     scheduler.start()
     await eventually(lambda: ran)
     scheduler.shutdown()
     await asyncio.to_thread(leading, new())
+    await eventually(lambda: len(ran) == 2)
     assert ran == ["began", asyncio.CancelledError]
 
 
@@ -96,7 +97,7 @@ async def test_shutdown_hands_over_after_the_jobs_in_threads(new, caplog, waits)
     scheduler.start()
     await eventually(lambda: ran)
     stopping = asyncio.create_task(asyncio.to_thread(scheduler.shutdown)) if waits else scheduler.shutdown()
-    await eventually(lambda: "Error running job work" in caplog.text)  # APScheduler has cancelled its future
+    await eventually(lambda: not scheduler.running)
     standby = new()
     standby.add_job(note, args=["standby"])
     await asyncio.to_thread(standby.start)

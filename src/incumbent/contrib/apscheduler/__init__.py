@@ -296,7 +296,7 @@ class AsyncIOScheduler(_LeaderScheduler, LoopScheduler):
 
     The first two arguments are a client or a URL, and the election's name. Jobs and listeners run on the event
     loop as usual. The loop never waits for the engine, so there `start` logs a rejected configuration instead
-    of raising, and `shutdown` returns before the handover.
+    of raising, and `shutdown` returns before the handover. It cancels `async def` jobs after `handover_timeout`.
     """
 
 

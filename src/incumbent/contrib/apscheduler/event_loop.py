@@ -57,6 +57,12 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
             if isinstance(added := self._executors[alias], AsyncIOExecutor):
                 start = partial(self._start_job, added, added._do_submit_job)
                 added._do_submit_job = lambda *args: self._starts.append(partial(start, *args))
+                added.shutdown = partial(self._stop_executor, added)
+
+    def _stop_executor(self, executor: Any, _wait: object = True) -> None:  # noqa: FBT002  - APScheduler's signature
+        """APScheduler would cancel the running jobs immediately."""
+        for run in executor._pending_futures:
+            run.get_loop().call_later(self._leader.handover_s, run.cancel)
 
     def _start_job(self, executor: Any, start: Callable[[Any, Any], None], job: Any, run_times: Any) -> None:
         try:
@@ -106,7 +112,7 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
 
     @cached_property
     def _in_threads(self) -> list[str]:
-        """The jobs in the loop's thread pool. `shutdown` cancels their futures, which does not stop them."""
+        """The jobs in the loop's thread pool. `_stop_executor` cancels their futures, which does not stop them."""
         return []
 
     def _for_executor(self, job: Any, due: Any) -> Any:
