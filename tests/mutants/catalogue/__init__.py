@@ -46,6 +46,7 @@ from tests.mutants.catalogue.requests import REQUESTS
 from tests.mutants.catalogue.restores import RESTORES
 from tests.mutants.catalogue.resumes import RESUMES
 from tests.mutants.catalogue.run_outcomes import RUN_OUTCOMES
+from tests.mutants.catalogue.schedulers import SCHEDULERS
 from tests.mutants.catalogue.slow_disks import SLOW_WRITES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.stop_snapshots import STOP_SNAPSHOTS
@@ -93,6 +94,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *FRAMEWORKS,
     *GUESTS,
     *CELERY,
+    *SCHEDULERS,
     *VERBS,
     *RESUMES,
     *RESTORES,

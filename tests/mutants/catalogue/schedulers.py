@@ -1,0 +1,120 @@
+"""Faults by which APScheduler or Celery beat loses, repeats or cuts off a run."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.mutant import Mutant, suite
+
+JOB_LEADER: Final = "contrib/job_leader.py"
+RECORD: Final = "contrib/tick_record.py"
+DISPATCH: Final = "contrib/apscheduler/dispatch.py"
+CELERY: Final = "contrib/celery.py"
+UNSTARTED: Final = "tests/contrib/test_unstarted_ticks.py"
+FINISHED: Final = "tests/contrib/test_finished_jobs.py"
+STOPS: Final = "tests/contrib/test_apscheduler_stops.py"
+DEFAULTS: Final = "tests/contrib/test_scheduler_defaults.py"
+OF_JOB: Final = (suite(f"{UNSTARTED}::test_apscheduler_job_runs_once_on_the_successor"),)
+OF_TASK: Final = (suite(f"{UNSTARTED}::test_celery_task_is_sent_once_by_the_successor"),)
+OF_SIGNAL: Final = (
+    suite(f"{UNSTARTED}::test_celery_task_is_sent_once_if_a_signal_stops_the_beat_before_the_send"),
+)
+
+SCHEDULERS: Final[tuple[Mutant, ...]] = (
+    Mutant(
+        "a report of an unstarted tick takes back another term's tick",
+        RECORD,
+        "tick.token == token and ",
+        "",
+        (suite(f"{UNSTARTED}::test_report_never_takes_back_the_tick_of_another_term"),),
+        promises=("P78",),
+    ),
+    Mutant(
+        "a report of an unstarted tick takes back the run before it",
+        RECORD,
+        " and tick.at >= unstarted.since",
+        "",
+        (suite(f"{UNSTARTED}::test_report_of_a_write_that_was_never_applied_spares_the_run_before"),),
+        promises=("P78",),
+    ),
+    Mutant(
+        "a tick that began at its second attempt is reported as unstarted",
+        RECORD,
+        "self._unstarted.clear()",
+        "pass",
+        (suite(f"{UNSTARTED}::test_tick_that_began_at_its_second_attempt_is_not_reported"),),
+        promises=("P78",),
+    ),
+    Mutant(
+        "a late report of an unstarted tick is ignored",
+        JOB_LEADER,
+        "self._take_back(unstarted)",
+        "pass",
+        OF_TASK,
+    ),
+    Mutant(
+        "a job that was advanced past an unstarted tick stays there",
+        DISPATCH,
+        "self._rewind(alias, store)",
+        "pass",
+        OF_JOB,
+    ),
+    Mutant(
+        "a one-off task stays disabled after an unstarted tick",
+        CELERY,
+        "self._disabled.add(entry.name)",
+        "pass",
+        OF_TASK,
+    ),
+    Mutant(
+        "a beat that stops between recording and sending loses the run",
+        CELERY,
+        "self._leader.owe(name, last, self._zone)",
+        "pass",
+        OF_SIGNAL,
+    ),
+    Mutant(
+        "an outage loses the run of a job with default settings",
+        "contrib/apscheduler/__init__.py",
+        "job.misfire_grace_time = None",
+        "pass",
+        (suite(DEFAULTS),),
+    ),
+    Mutant(
+        "a finished job is forgotten while it could start again",
+        RECORD,
+        "(self.last[job].keep_until or 0.0) < now",
+        "True",
+        (suite(FINISHED),),
+        promises=("P78",),
+    ),
+    Mutant(
+        "a standby repeats its copy of a forgotten job",
+        DISPATCH,
+        "self._skip_forgotten(alias, job, now)",
+        "pass",
+        (suite(FINISHED),),
+        promises=("P78",),
+    ),
+    Mutant(
+        "a scheduler's shutdown does not notify its jobs",
+        JOB_LEADER,
+        "            _notify_work(term)",
+        "            pass",
+        (suite(STOPS),),
+    ),
+    Mutant(
+        "a scheduler's shutdown cancels its coroutines immediately",
+        "contrib/apscheduler/event_loop.py",
+        "call_later(self._leader.handover_s, ",
+        "call_later(0, ",
+        (suite(STOPS),),
+    ),
+    Mutant(
+        "a scheduler cuts a handover's drain time short",
+        JOB_LEADER,
+        "self._follows_drain and is_draining",
+        "False",
+        (suite(f"{STOPS}::test_job_gets_the_drain_time_of_a_handover"),),
+    ),
+)
