@@ -1,6 +1,9 @@
 """A running APScheduler job is notified and can finish, however the stop arrives."""
 
 import asyncio
+import signal
+import subprocess
+import sys
 import threading
 import time
 from functools import partial
@@ -8,9 +11,9 @@ from functools import partial
 import pytest
 
 import incumbent.blocking
-from incumbent.contrib import job_leader
 from incumbent.contrib.apscheduler import AsyncIOScheduler, BackgroundScheduler
 from incumbent.contrib.pytest import election_engine
+from incumbent.leadership.notice import process_stop
 from tests.contrib.differential import until
 from tests.contrib.schedulers import leading, new, note, ran
 
@@ -74,7 +77,7 @@ async def test_job_is_notified_and_finishes_before_the_next_leader_begins(new, o
 
 @pytest.mark.parametrize(("drain_s", "finishes"), [(30, True), (0.1, False)])
 def test_job_gets_the_drain_time_of_a_handover(new, operations, monkeypatch, drain_s, finishes):
-    monkeypatch.setattr(job_leader, "STOP_GRACE_S", 0.0)
+    monkeypatch.setattr(process_stop, "grace_s", 0.0)
     scheduler = new()
     has_followed = threading.Event()
 
@@ -93,3 +96,61 @@ def test_job_gets_the_drain_time_of_a_handover(new, operations, monkeypatch, dra
     operations.handover(warm_s=30, drain_s=drain_s)
     until(lambda: len(ran) == 2)
     assert ran == ["began", finishes]
+
+
+PROGRAM = """
+import asyncio, sys, time
+from incumbent.contrib import apscheduler
+
+scheduler = getattr(apscheduler, sys.argv[1])(sys.argv[2], "jobs")
+
+@scheduler.scheduled_job("date", id="job", misfire_grace_time=None)
+def job():
+    term = scheduler.term
+    print("began", flush=True)
+    while not term.handover_requested:
+        time.sleep(0.01)
+    time.sleep(0.3)
+    term.check()
+    print("finished", flush=True)
+
+async def serve():
+    scheduler.start()
+    await asyncio.sleep(60)
+
+if sys.argv[1] == "AsyncIOScheduler":
+    asyncio.run(serve())
+else:
+    scheduler.start()
+    time.sleep(60)
+"""
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("kind", ["BlockingScheduler", "BackgroundScheduler", "AsyncIOScheduler"])
+def test_sigterm_without_a_handler_lets_the_job_finish(kind, tmp_path):
+    command = [sys.executable, "-c", PROGRAM, kind, f"local://{tmp_path}"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout.readline() == "began\n"
+            process.terminate()
+            assert (process.wait(30), process.stdout.read()) == (-signal.SIGTERM, "finished\n")
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize("kind", [BackgroundScheduler, AsyncIOScheduler])
+@pytest.mark.parametrize("handler", [signal.SIG_DFL, signal.SIG_IGN])
+async def test_sigterm_is_only_handled_while_the_scheduler_runs_and_the_program_does_not(new, kind, handler):
+    before = signal.signal(signal.SIGTERM, handler)
+    try:
+        scheduler = new(kind=kind)
+        scheduler.start()
+        assert (signal.getsignal(signal.SIGTERM) is handler) == (handler is signal.SIG_IGN)
+        if kind is AsyncIOScheduler:
+            await asyncio.to_thread(scheduler.shutdown)
+        else:
+            scheduler.shutdown()
+        assert signal.getsignal(signal.SIGTERM) is handler
+    finally:
+        signal.signal(signal.SIGTERM, before)

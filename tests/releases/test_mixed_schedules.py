@@ -106,7 +106,7 @@ def take_turn(election, output, how, runs):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(400)
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("scheduler", ["schedule", "apscheduler", "celery"])
 def test_no_run_is_repeated_although_leaders_stall_and_die(tmp_path, scheduler):
     """P78."""

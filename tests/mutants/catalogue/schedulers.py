@@ -99,8 +99,8 @@ SCHEDULERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a scheduler's shutdown does not notify its jobs",
         JOB_LEADER,
-        "            _notify_work(term)",
-        "            pass",
+        "notice_of(term).give_finally()",
+        "pass",
         (suite(STOPS),),
     ),
     Mutant(
@@ -111,9 +111,16 @@ SCHEDULERS: Final[tuple[Mutant, ...]] = (
         (suite(STOPS),),
     ),
     Mutant(
+        "SIGTERM cuts off a scheduler's job",
+        DISPATCH,
+        "self._sigterm.__enter__()",
+        "pass",
+        (suite(f"{STOPS}::test_sigterm_without_a_handler_lets_the_job_finish"),),
+    ),
+    Mutant(
         "a scheduler cuts a handover's drain time short",
         JOB_LEADER,
-        "self._follows_drain and is_draining",
+        "self._handover_s is None and is_draining",
         "False",
         (suite(f"{STOPS}::test_job_gets_the_drain_time_of_a_handover"),),
     ),

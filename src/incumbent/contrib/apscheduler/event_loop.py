@@ -47,6 +47,14 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
         self._thread = daemon_thread("APScheduler", run)
         self._thread.start()
 
+    def shutdown(self, wait: bool = True) -> None:  # noqa: FBT001, FBT002  - APScheduler's signature
+        """On another thread than the loop's, this waits for the running jobs."""
+        loop = self._eventloop
+        super().shutdown(wait)
+        if loop is not None:
+            with suppress(RuntimeError):  # it is closed
+                loop.call_soon_threadsafe(self._sigterm.__exit__)  # only the main thread can remove a handler
+
     def _may_block(self) -> bool:
         loop = self._eventloop
         return loop is not None and loop.is_running() and loop_events._get_running_loop() is None
