@@ -182,7 +182,7 @@ async def test_a_listener_or_on_refused_is_reported_only_if_it_returns_a_corouti
 @pytest.mark.parametrize(
     ("work", "options", "message"),
     [
-        (omits_await, {"every": 1}, "down"),
+        (omits_await, {"every": 1, "on_error": "raise"}, "down"),
         (Mock(), {"every": 1}, "work: did not return an awaitable"),
         (fails, {"at": fails}, "at: returned a coroutine"),
         (fails, {"every": 1, "wall": fails}, "wall: returned a coroutine"),
