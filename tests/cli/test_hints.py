@@ -15,6 +15,7 @@ from incumbent.dashboard.documents import read_page
 from incumbent.engines.api import StoredGroup
 from incumbent.engines.local.engine import LocalEngine
 from incumbent.leadership.connect import context_of
+from incumbent.leadership.state.control import NOTHING_SAID
 from incumbent.recipes import Lock, Schedule, Semaphore
 from tests.cli.operating import command
 from tests.cli.situations import forever, hanging, until_queued
@@ -56,12 +57,33 @@ async def test_every_verb_begins_with_the_full_name_of_a_lock(connect, url, verb
     cluster = await connect()
     candidate = ["web"] if verb in NEEDS_CANDIDATE else []
     async with Lock(cluster, "inventory", holder="web").hold():
-        for _ in range(2):  # a change leaves settings under the short name
-            output = await command(verb, url, "inventory", *candidate, code=2 if verb == "remove" else None)
-            assert output.startswith(
-                "incumbent: no election is called inventory; did you mean lock/inventory?\n"
-            )
-            assert not re.search("^done", output, re.MULTILINE)
+        output = await command(verb, url, "inventory", *candidate, code=1)
+    assert output.startswith("incumbent: no election is called inventory; did you mean lock/inventory?\n")
+    assert not re.search("^done", output, re.MULTILINE)
+    assert await cluster.election("inventory").operations.control() == NOTHING_SAID
+
+
+async def test_pause_of_a_schedule_needs_its_full_name(connect):
+    cluster = await connect()
+    await command("pause", "report")  # nothing is deployed yet, so this may be right
+    async with background(Schedule(cluster, "report", every="1d").run(forever)):
+        await until_queued(cluster, "schedule/report", 1)
+        assert "run this command for schedule/report" in await command("pause", "report", code=1)
+        assert "changed only report" in await command("resume", "report", code=1)
+        assert await cluster.election("report").operations.control() == NOTHING_SAID
+        await command("pause", "schedule/report")
+
+
+async def test_wait_for_an_unknown_host_fails(connect):
+    async with (await connect()).election("orders", candidate="node-a").campaign():
+        assert "Known names: node-a." in await command("drain", "orders", "nodea", "--wait", "5", code=1)
+
+
+async def test_settings_can_be_changed_repeatedly_before_the_first_deployment(connect):
+    await connect()
+    for words in (("pause",), ("resume",), ("drain", "web"), ("undrain", "web")):
+        for _ in range(2):
+            await command(words[0], "orders", *words[1:])
 
 
 async def test_a_short_name_gets_a_hint_instead_of_a_false_explanation(connect):
@@ -73,10 +95,10 @@ async def test_a_short_name_gets_a_hint_instead_of_a_false_explanation(connect):
         await until_queued(cluster, "schedule/nightly", 1)
         for name, full in (("render", "semaphore/render"), ("nightly", "schedule/nightly")):
             for verb in ("status", "why"):
-                output = await command(verb, name)
+                output = await command(verb, name, code=1)
                 assert f"did you mean {full}?" in output
                 assert "candidates" not in output
-            status = json.loads((await command("status", name, "--json")).splitlines()[-1])
+            status = json.loads((await command("status", name, "--json", code=1)).splitlines()[-1])
             assert (status["leader"], status["candidates"], status["did_you_mean"]) == (None, [], [full])
 
 
@@ -111,7 +133,7 @@ async def test_a_full_semaphore_is_explained_as_a_whole(connect):
         assert "first waiter, which holds no slot" in await command("leader", "semaphore/render/queue")
         page = await read_page(context_of(holding), "semaphore/render/queue", (), (), None)
         assert (page.row.label, page.row.leader) == ("Waiting", None)
-        paused = await command("pause", "semaphore/render")
+        paused = await command("pause", "semaphore/render", code=1)
         assert "did you mean semaphore/render/queue or semaphore/render/0" in paused
     await command("pause", "semaphore/render/queue")
     assert await command("why", "semaphore/render") == (

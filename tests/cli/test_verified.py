@@ -127,25 +127,27 @@ TABLE = {
         Case(given.scheduled, "{url} schedule/orders", 0, "keeps running its jobs"),
     ),
     "resume": Row(
-        Case(paused, "{url} ordres", 0, "check its name"),
+        Case(paused, "{url} ordres", 1, "check its name"),
         Case(given.with_drained_host, "{url} orders", 0, "nothing to change"),
     ),
     "drain": Row(
-        Case(given.led, "{url} orders node-a.internal --wait 5", 0, "Known names: node-a."),
+        Case(given.led, "{url} orders node-a.internal --wait 5", 1, "Known names: node-a."),
         Case(given.with_hung_work, "{url} orders node-a --wait 0.5", 2, "may still be leading"),
         (
-            Case(given.led, "{url} ordres node-a --wait 5 --json", 0, '"stopped": false'),
+            Case(given.led, "{url} ordres node-a --wait 5 --json", 1, '"stopped": false'),
+            Case(given.led, "{url} orders node-b", 0, "stored node-b"),
             Case(given.with_hung_work, "{url} orders node-a --timeout 3", 0, "may still be leading"),
-            Case(given.cache, "{url} orders node-a --wait 30", 0, "keeps its slots"),
-            Case(given.ring, "{url} orders node-a --wait 30", 0, "keeps its keys"),
+            Case(given.cache, "{url} orders node-a --wait 30", 1, "keeps its slots"),
+            Case(given.ring, "{url} orders node-a --wait 30", 1, "keeps its keys"),
         ),
     ),
     "undrain": Row(
-        Case(given.with_drained_host, "{url} orders wbe", 0, "Still drained: web."),
+        Case(given.with_drained_host, "{url} orders wbe", 1, "Still drained: web."),
         Case(given.with_drained_host, "{url} orders web-1-0123abcd", 1, "Still drained: web."),
+        (Case(given.with_drained_host, "{url} ordres web", 1, "check its name"),),
     ),
     "remove": Row(
-        Case(standby, "{url} standby/total x", 0, "has no node x"),
+        Case(standby, "{url} standby/total x", 1, "has no node x"),
         Case(standby, "{url} standby/total a", 2, "a is running"),
         (Case(given.cache, "{url} orders node-a", 2, "has no partitions"),),
     ),
@@ -259,7 +261,7 @@ BUTTONS = {
         (given.led, "orders", "nodea", True, "Known names: node-a."),
         (given.cache, "orders", "node-a", True, "keeps its slots"),
     ],
-    "undrain": [(given.with_drained_host, "orders", "wbe", True, "Still drained: web.")],
+    "undrain": [(given.with_drained_host, "orders", "wbe", False, "Still drained: web.")],
     "handover": [
         (given.with_hung_work, "orders", "node-b", False, "not confirmed"),
         (given.led, "orders", "nodeb", False, "no candidate has that name"),

@@ -48,7 +48,7 @@ async def move(old, new):
             assert "old-leader" in await step(check)
         assert "old-leader" not in await step(check)
         await step(bump)
-        await command("resume", new, "jobs")  # it may have been the old engine of an earlier move
+        await command("resume", new, "jobs", code=None)  # an earlier move may have paused it
         async with (
             incumbent.connect(new, ttl=9, guardian=False) as after,
             after.election("jobs").campaign() as first,

@@ -142,7 +142,8 @@ async def test_a_host_is_taken_out_of_service_and_put_back(tmp_path: Path) -> No
         running = start(a, "node-a")
         await reach(a, {"node-a": (True, False)})
         running += start(b, "node-b")
-        await follow(drain)
+        async with b.election("elsewhere", candidate="node-b").campaign():
+            await follow(drain)
         await reach(a, {"node-a": (False, True), "node-b": (True, False)})
         await follow(undrain)
         await reach(a, {"node-a": (False, False), "node-b": (True, False)})

@@ -79,7 +79,7 @@ async def test_node_is_drained_and_removed(tmp_path, shell, caplog):
         assert "drained" not in (await shell("status"))[1]
         await shell("drain", "typo")
         assert "lines has no node typo" in caplog.text
-        assert json.loads((await shell("remove", "a", "--json"))[1])["code"] == "already"
+        assert json.loads((await shell("remove", "a", "--json"))[1])["code"] == "no_candidate"
         assert "lines has no node a" in caplog.text
         await nodes.in_sync("b", "c", "d")
         await assert_lines(client, "first")

@@ -22,7 +22,7 @@ def _with_wait(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--wait",
         metavar="S",
-        help="wait this long for a drained leader's work to stop, and exit with 2 if it has not",
+        help="wait this long for a drained leader's work to stop, and fail unless it was seen to stop",
     )
 
 

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Collection
 from contextlib import suppress
 from typing import Final
 
-from incumbent.cli.elections.names import was_used
+from incumbent.cli.elections.names import is_known
 from incumbent.cli.elections.recipes import election_context, kept_after_drain, node_names
 from incumbent.errors import IncumbentError
 from incumbent.leadership.election import Election
@@ -49,13 +49,15 @@ async def after_pause(election: Election) -> str:
     return await _in_time(election, read())
 
 
-async def after_resume(election: Election, outcome: Outcome) -> str:
+async def unless_known(election: Election) -> str:
+    """Why a command that had nothing to change has probably missed its election."""
+
     async def read() -> str:
-        if await was_used(election_context(election).engine, election.name):
+        if await is_known(election_context(election).engine, election.name):
             return ""
         return f"{election.name} has no candidates and no history, so check its name."
 
-    return await _in_time(election, read()) if outcome.code is ResultCode.ALREADY else ""
+    return await _in_time(election, read(), UNCHECKED)
 
 
 async def before_drain(election: Election, name: str) -> str:
@@ -67,18 +69,35 @@ async def before_drain(election: Election, name: str) -> str:
     async def read() -> str:
         if kept := await kept_after_drain(election, name):
             return kept
-        state = await election_context(election).read_election(election.name, history=True)
-        known = {one.candidate for one in state.queue}
-        known.update(record.candidate for record in state.records)
-        known.update(await node_names(election))
-        # The drain of a host also stores the full names of the candidates that it found.
-        known.update(one for one in state.control.drained if one != name and host_of(one) == name)
+        known = await _known_candidates(election, name)
         if any(is_called(one, name) for one in known):
             return ""
         hosts = _listed(set(map(host_of, known)))
         return f"No candidate or host is called {name}, so no work was seen to stop. Known names: {hosts}."
 
     return await _in_time(election, read(), UNCHECKED)
+
+
+async def unless_undrainable(election: Election, name: str) -> str:
+    """Why an `undrain` that had nothing to change has probably missed its candidate."""
+
+    async def read() -> str:
+        drained = drained_names(await election.operations.control())
+        if not drained or any(is_called(one, name) for one in await _known_candidates(election, name)):
+            return ""
+        return f"No candidate or host is called {name}. Still drained: {_listed(drained)}."
+
+    return await unless_known(election) or await _in_time(election, read(), UNCHECKED)
+
+
+async def _known_candidates(election: Election, name: str) -> set[str]:
+    state = await election_context(election).read_election(election.name, history=True)
+    known = {one.candidate for one in state.queue}
+    known.update(record.candidate for record in state.records)
+    known.update(await node_names(election))
+    # The drain of a host also stores the full names of the candidates that it found.
+    known.update(one for one in state.control.drained if one != name and host_of(one) == name)
+    return known
 
 
 async def after_undrain(election: Election, outcome: Outcome) -> str:

@@ -4,39 +4,66 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from incumbent.cli.elections.semaphores import read_size
 from incumbent.engines.api import Engine
-from incumbent.errors import IncumbentError
+from incumbent.errors import EngineUnavailable, IncumbentError, NotAllowed
 from incumbent.leadership.pruning import SHARDS_CELL
 from incumbent.leadership.reports.summary import KIND_BY_PREFIX
+from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.leadership.state.history import HISTORY_CELL
 from incumbent.system.tasks import gather
 
 SEARCH_S_MAX: Final = 2.0
-"""The search only produces a hint, so it must not delay the command for long."""
+"""For a command that only reads, the search produces a hint, so it must not take long."""
 SLOTS_NAMED_MAX: Final = 3
 
 
-async def full_names(engine: Engine, name: str, timeout_s: float) -> list[str]:
-    """Return the names with a prefix that are in use, unless an election has exactly this name."""
+class MeantNames(NamedTuple):
+    names: list[str]  # empty if the operator's name may be right
+    hint: str = ""
+
+
+async def before_read(engine: Engine, name: str, timeout_s: float, *, needs_part: bool) -> MeantNames:
     with suppress(IncumbentError, TimeoutError):  # the command itself reports them
         async with asyncio.timeout(min(timeout_s, SEARCH_S_MAX)):
-            if not await was_used(engine, name):
-                names = [prefix + name for prefix in KIND_BY_PREFIX]
-                exist = await gather(*(_exists(engine, one) for one in names))
-                return [one for one, exists in zip(names, exist, strict=True) if exists]
-    return []
+            return await _search(engine, name, needs_part=needs_part)
+    return MeantNames([])
 
 
-async def semaphore_parts(engine: Engine, name: str, timeout_s: float) -> list[str]:
-    """If `name` is a whole semaphore, return the names of its queue and its slots."""
-    with suppress(IncumbentError, TimeoutError):
-        async with asyncio.timeout(min(timeout_s, SEARCH_S_MAX)):
-            if (size := await read_size(engine, name)) is not None:
-                return [f"{name}/{part}" for part in ("queue", *range(min(size, SLOTS_NAMED_MAX)))]
-    return []
+async def before_change(engine: Engine, name: str, timeout_s: float) -> MeantNames:
+    """Raises if the engine fails, because the change might then succeed for the wrong election."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await _search(engine, name, needs_part=True)
+    except NotAllowed:  # the command itself reports it, if it needs the same permission
+        return MeantNames([])
+    except TimeoutError:
+        raise EngineUnavailable(f"the engine did not respond within {timeout_s:g} s") from None
+
+
+async def _search(engine: Engine, name: str, *, needs_part: bool) -> MeantNames:
+    if names := await _full_names(engine, name):
+        return MeantNames(names, f"no election is called {name}; did you mean {' or '.join(names)}?")
+    if needs_part and (size := await read_size(engine, name)) is not None:
+        names = [f"{name}/{part}" for part in ("queue", *range(min(size, SLOTS_NAMED_MAX)))]
+        return MeantNames(names, f"this command needs a part of {name}; did you mean {' or '.join(names)}?")
+    return MeantNames([])
+
+
+async def _full_names(engine: Engine, name: str) -> list[str]:
+    """Return the names with a prefix that are in use, unless an election has exactly this name."""
+    if await was_used(engine, name):
+        return []
+    names = [prefix + name for prefix in KIND_BY_PREFIX]
+    exist = await gather(*(_exists(engine, one) for one in names))
+    return [one for one, exists in zip(names, exist, strict=True) if exists]
+
+
+async def is_known(engine: Engine, name: str) -> bool:
+    """Return whether the election was used, or ever had settings, such as a pause before its first deployment."""
+    return await was_used(engine, name) or (await engine.read_cell(name, CONTROL_CELL)).version > 0
 
 
 async def was_used(engine: Engine, name: str) -> bool:
@@ -53,5 +80,7 @@ async def _exists(engine: Engine, name: str) -> bool:
         if name.startswith("standby/") and (await engine.read_cell(name, SHARDS_CELL)).value is not None:
             return True
         return await was_used(engine, name)
+    except EngineUnavailable:
+        raise
     except IncumbentError:  # the credentials may not cover this prefix, or the name is too long with it
         return False

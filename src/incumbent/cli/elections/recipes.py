@@ -64,7 +64,7 @@ async def remove(election: Election, node: str, timeout_s: float) -> Outcome:
                 await election.operations.undrain(node)
     except TimeoutError:
         return Outcome(code=ResultCode.NOT_YET, candidate=node)
-    return Outcome(code=ResultCode.DONE if existed else ResultCode.ALREADY, candidate=node)
+    return Outcome(code=ResultCode.DONE if existed else ResultCode.NO_CANDIDATE, candidate=node)
 
 
 async def _remove(election: Election, node: str) -> bool:
