@@ -107,7 +107,7 @@ def test_timed_out_wait_reports_the_engines_error(hosts):
         connecting = hosts.start("true", options=options, stderr=subprocess.PIPE)
         for process in (waiting, connecting):
             errors = process.communicate(timeout=60)[1].decode()
-            assert process.returncode == 75
+            assert process.returncode == 125
             assert "not elected within 10 s: EngineUnavailable: " in errors
 
 

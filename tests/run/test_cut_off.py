@@ -33,7 +33,7 @@ def test_the_tree_is_dead_when_the_lease_ends_and_not_later(tmp_path: Path) -> N
         cut_ns = time.monotonic_ns()
         until(lambda: status_of(port, "/leader") != 200, "load balancers leave it")
         assert time.monotonic_ns() - cut_ns < TTL_S * 1e9
-        assert leader.wait(30) == 75
+        assert leader.wait(30) == 123
         last_ns = int(beats.read_text().splitlines()[-1].split()[2])
         server.signal(name, signal.SIGCONT)
         assert last_ns - cut_ns < TTL_S * 1e9
@@ -49,7 +49,7 @@ def test_a_service_may_start_before_its_engine(tmp_path: Path) -> None:
         hosts.url = f"etcd://{host}:{port}"
         server.signal(name, signal.SIGSTOP)
         code, _, err = hosts.run("true", options=("--wait", "0.5", "--quiet"))
-        assert (code, err) == (75, "incumbent: not elected within 0.5 s: the engine has not responded yet\n")
+        assert (code, err) == (125, "incumbent: not elected within 0.5 s: the engine has not responded yet\n")
         log = hosts.path("log")
         with log.open("w") as file:
             hosts.start(*beat(hosts.path("beats")), options=("--restart",), stderr=file)

@@ -124,7 +124,7 @@ def test_a_leader_that_is_evicted_ends_its_tree(hosts: Hosts) -> None:
     (first,) = tokens(beats)
     call = [sys.executable, "-m", "incumbent", "resign", hosts.url, "e"]
     subprocess.run(call, check=True, capture_output=True)
-    assert leader.wait(30) == 75
+    assert leader.wait(30) == 123
     until(lambda: two_terms(beats), "the next one leads")
     assert first in tokens(beats)
 
@@ -135,7 +135,7 @@ def test_a_stopped_supervisors_tree_is_dead_before_the_next_one_leads(hosts: Hos
     stop_outside_a_write(leader, Path(hosts.url.removeprefix("local://")))
     until(lambda: two_terms(beats), "the next one leads after the TTL")
     leader.send_signal(signal.SIGCONT)
-    assert leader.wait(30) == 75
+    assert leader.wait(30) == 123
 
 
 def test_a_killed_supervisors_tree_is_dead_before_the_next_one_leads(hosts: Hosts) -> None:

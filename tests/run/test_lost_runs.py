@@ -22,7 +22,7 @@ def test_host_that_loses_the_race_is_quiet_even_if_the_winner_is_slow(caplog):
             loser = asyncio.create_task(invocation(cluster, HOUR).report_if_lost())
             await asyncio.sleep(3)
             assert await invocation(cluster, HOUR + 1).claim(term)
-            await loser
+            assert not await loser
 
     on_cluster(scenario)
     assert caplog.text == ""
@@ -37,7 +37,7 @@ def test_run_behind_another_holder_is_an_error(holder, message, caplog):
         async with cluster.election("job", candidate="a", fenced=True).campaign() as term:
             if holder == "earlier run":
                 assert await invocation(cluster, 0).claim(term)
-            await invocation(cluster, HOUR).report_if_lost()
+            assert await invocation(cluster, HOUR).report_if_lost()
 
     on_cluster(scenario)
     (record,) = caplog.records
@@ -53,7 +53,7 @@ def test_quiet_host_reports_a_run_that_is_lost_behind_a_hung_one(wait, tmp_path)
         hosts.start("sh", "-c", f"sleep 0.1; echo >{tmp_path}/started; exec sleep 600", options=options)
         until_written(tmp_path / "started")
         code, out, err = hosts.run("echo", "ran", options=(*options, "--wait", wait))
-        assert (code, out, err.count("\n")) == (75, "", 1)
+        assert (code, out, err.count("\n")) == (125, "", 1)
         assert "a run is due but was not started here" in err
 
 

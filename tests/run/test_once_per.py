@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from incumbent.errors import InvalidInput, OutcomeUnknown
+from incumbent.errors import InvalidInput, LeadershipLost, OutcomeUnknown
 from incumbent.leadership.connect import context_of
 from incumbent.run.once_per import CELL, OncePer, RunRecord
 from incumbent.sim.loop import simulate
@@ -126,7 +126,8 @@ def test_former_leader_cannot_use_up_a_period():
         async with election.campaign() as former:
             pass
         async with election.campaign() as term:
-            assert not await invocation(cluster, 0).claim(former)
+            with pytest.raises(LeadershipLost):
+                await invocation(cluster, 0).claim(former)
             assert await invocation(cluster, 1).claim(term)
 
     on_cluster(scenario)

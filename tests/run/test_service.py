@@ -93,7 +93,7 @@ def test_leadership_ends_when_the_health_command_fails(hosts: Hosts) -> None:
     asked, beats = hosts.path("asked"), hosts.path("beats")
     health = f'echo $$ >> {asked}; case "$(wc -l < {asked})" in 1) exit 1;; 2) exit 0;; esac; setsid sleep 300 & sleep 300'
     process = hosts.start(*beat(beats), options=("--ttl", "9", "--health", health))
-    assert process.wait(30) == 75
+    assert process.wait(30) == 123
     assert len(asked.read_text().split()) == 3
     assert not any(is_alive(int(pid)) for pid in asked.read_text().split())
     assert len(tokens(beats)) == 1

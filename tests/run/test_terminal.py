@@ -106,7 +106,7 @@ def test_terminal_is_restored_when_leadership_ends(hosts: Hosts) -> None:
     screen.until("password")
     assert not termios.tcgetattr(screen.keys)[3] & termios.ECHO
     subprocess.run([sys.executable, "-m", "incumbent", "resign", hosts.url, "e"], check=True)
-    assert screen.process.wait(30) == 75
+    assert screen.process.wait(30) == 123
     assert termios.tcgetattr(screen.keys)[3] & termios.ECHO
 
 

@@ -127,6 +127,11 @@ class CommandTree:
         return self.started and not self.dead.done()
 
     @property
+    def may_have_begun(self) -> bool:
+        """False only if it is certain that COMMAND has not been executed."""
+        return self.started and self._refused is None
+
+    @property
     def is_in_service(self) -> bool:
         """Whether COMMAND runs, and has not been told to stop."""
         return self.runs and not self.lingers and not self.is_stopping and not self._is_stop_expected

@@ -5,6 +5,9 @@ work: hosts that start around a slot's boundary would run the job twice, and the
 
 The record is the election's cell `last-runs`: ``{"runs":[SECONDS,…],"token":"N","polled":false}``.
 The optional keys `period` and `by` are for listings. The cell is stored data since release 0.3.0 (commit c8920a4).
+
+A process whose COMMAND never began writes the previous record back, in which `runs` may be empty. Every release then
+finds the period due.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Final
 
 from incumbent.engines.api import CellWrite, Claimed
@@ -22,11 +26,14 @@ from incumbent.errors import (
     EngineError,
     IncarnationChanged,
     InvalidInput,
+    LeadershipLost,
     MemberGone,
     NotFirst,
+    Overloaded,
     VersionConflict,
 )
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.reasons import Reason
 from incumbent.leadership.reports.scheduled import ONCE_PER_CELL
 from incumbent.leadership.term import Term
 from incumbent.system.unmocked import sleep
@@ -74,6 +81,18 @@ class RunRecord:
             ) from error
 
 
+@dataclass(frozen=True, slots=True)
+class _SentWrite:
+    """A write that records a run. The engine may have applied it, or may still do so."""
+
+    before: RunRecord
+    version: int  # of `before`
+    after: RunRecord
+
+    def is_in(self, record: RunRecord) -> bool:
+        return record.token == self.after.token and record.runs == self.after.runs
+
+
 class OncePer:
     """One invocation's view of the record.
 
@@ -96,6 +115,12 @@ class OncePer:
         self._gap = period - self._tolerance
         self._started = started
         self._wall = wall
+        self._sent: _SentWrite | None = None
+
+    @property
+    def may_be_recorded(self) -> bool:
+        """Whether `claim` has sent a record that wasn't withdrawn."""
+        return self._sent is not None
 
     async def is_due(self) -> bool:
         """Check before campaigning, so that a host with nothing to do never turns away one that is due."""
@@ -105,7 +130,7 @@ class OncePer:
                 "%s: a run is recorded for %s, which is in the future. The job may run more than once per "
                 "period; check the clocks of all hosts",
                 self._election,
-                _shown(max(record.runs)),
+                shown_time(max(record.runs)),
             )
         if not self._has_run(record):
             return True
@@ -115,46 +140,73 @@ class OncePer:
         return False
 
     async def claim(self, term: Term) -> bool:
-        """Record the run as the leader. COMMAND may start only if this returns True."""
-        runs: tuple[float, ...] | None = None
+        """Record the run as the leader. COMMAND may start only if this returns True, and False means that it has run.
+
+        Call `withdraw` if COMMAND doesn't begin, however this call ends.
+        """
         for _ in range(WRITES_MAX):
             record, version = await self._read()
-            if record.token == term.token and record.runs == runs:
+            if self._sent is not None and self._sent.is_in(record):
                 return True  # the write succeeded, and its response was lost
             if self._has_run(record):
                 return False
             runs = (self._time_to_record(record), *record.runs)[:RUNS_MAX]
+            recorded = RunRecord(runs, term.token, period=self._period, by=term.candidate)
+            self._sent = _SentWrite(record, version, recorded)
             try:
-                recorded = RunRecord(runs, term.token, period=self._period, by=term.candidate)
                 await self._write(recorded, version, term.claimed)
             except VersionConflict:
                 continue
             except (NotFirst, MemberGone, IncarnationChanged) as error:
-                logger.error("%s: not started, because leadership was lost: %s", self._election, error)
-                return False
+                raise LeadershipLost(Reason.REFUSED, str(error)) from error
             return True
-        logger.error("%s: not started, because another process keeps writing %s", self._election, CELL)
-        return False
+        raise self._contended()
 
-    async def report_if_lost(self) -> None:
-        """Call this after giving up a due run. Logs an error unless another host starts it."""
+    async def withdraw(self) -> None:
+        """Make the period due again. Call this only if COMMAND is certain not to have begun.
+
+        It needs no claim, because the term may be over. Its version check protects any later record.
+        """
+        sent = self._sent
+        if sent is None:
+            return
+        for _ in range(WRITES_MAX):
+            record, version = await self._context.after_known_wait(self._read)
+            # At the same version, a stalled write can still arrive. Any other write makes it fail.
+            if sent.is_in(record) or version == sent.version:
+                try:
+                    await self._context.after_known_wait(partial(self._write, sent.before, version, None))
+                except VersionConflict:
+                    continue
+            self._sent = None
+            return
+        raise self._contended()
+
+    def _contended(self) -> Overloaded:
+        return Overloaded(
+            f"{self._election}: another process keeps writing {CELL}; use another election name"
+        )
+
+    async def report_if_lost(self) -> bool:
+        """Call this after giving up a due run. Logs an error and returns True, unless another host starts it."""
         problem = "the engine did not report whether another host has started it"
         with suppress(TimeoutError, EngineError):
             async with asyncio.timeout(min(WINNER_TTLS * self._context.lease_ttl, WINNER_S_MAX)):
                 while True:
                     record, _ = await self._read()
                     if self._has_run(record):
-                        return
+                        return False
                     roster = await self._context.ask(lambda: self._context.engine.roster(self._election))
                     if record.runs and roster.token == record.token:
                         problem = (
-                            f"the run for {_shown(record.runs[0])} is still going on {record.by or 'another host'}. "
+                            f"the run for {shown_time(record.runs[0])} is still going on {record.by or 'another host'}. "
                             "Use --time-limit to stop runs that hang"
                         )
                         break
                     problem = "no other host has started it. `incumbent why` shows what holds up the election"
                     await sleep(POLL_S)
         logger.error("%s: a run is due but was not started here, and %s", self._election, problem)
+        return True
 
     def _has_run(self, record: RunRecord) -> bool:
         # Runs far in the future are ignored: one start with a wrong clock must not stop the job for years.
@@ -164,8 +216,8 @@ class OncePer:
                 logger.info(
                     "%s: skipped, because it already ran for %s; the next run can start at %s",
                     self._election,
-                    _shown(at),
-                    _shown(at + self._gap),
+                    shown_time(at),
+                    shown_time(at + self._gap),
                 )
                 return True
         return False
@@ -186,5 +238,5 @@ class OncePer:
         await self._context.ask(lambda: self._context.engine.write_cells(self._election, [write], claimed))
 
 
-def _shown(at: float) -> str:
+def shown_time(at: float) -> str:
     return datetime.fromtimestamp(at, UTC).astimezone().isoformat(" ", "seconds")

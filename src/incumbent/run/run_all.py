@@ -16,7 +16,7 @@ from incumbent.errors import IncumbentError
 from incumbent.run import signals
 from incumbent.run.entries import ElectionEntry
 from incumbent.run.environment import PRIVATE_URL, RESPAWNED, callers_environment
-from incumbent.run.options import EXIT_OWN_ERROR
+from incumbent.run.options import EXIT_CUT_OFF, EXIT_NOT_LEADING, EXIT_OWN_ERROR, RunOptions
 from incumbent.run.restarts import PAUSE_S_MAX, Restarts
 from incumbent.run.service_manager import ServiceManager
 from incumbent.run.tree import children, die_with_parent
@@ -39,10 +39,11 @@ class Supervisors:
         self._running: dict[str, _Running] = {}
         self._changed = asyncio.Event()
         self._stopping = False
+        self._has_cut_off_job = False  # by the final stop
         self._manager = ServiceManager(os.environ)
 
     async def run(self) -> int:
-        """Run until stopped, or until all commands have finished. Returns the highest of their exit codes."""
+        """Run until stopped, or until all commands have finished. Returns the worst of their exit codes."""
         signals.watch(self._on_signal)
         alive = asyncio.create_task(self._manager.keep_alive())
         self._reconcile()
@@ -52,7 +53,9 @@ class Supervisors:
             self._changed.clear()
             self._reconcile()
         alive.cancel()
-        return max((one.task.result() for one in self._running.values()), default=0)
+        if self._has_cut_off_job:
+            return EXIT_CUT_OFF
+        return max((one.task.result() for one in self._running.values()), key=_severity, default=0)
 
     def _reconcile(self) -> None:
         """A changed election starts only when its previous supervisor has exited."""
@@ -60,6 +63,7 @@ class Supervisors:
             if self._wanted.get(name) != one.entry:
                 one.stop()
             if one.stopping.is_set() and one.task.done():
+                self._has_cut_off_job |= self._stopping and one.is_cut_off_job
                 del self._running[name]
         for name, entry in self._wanted.items():
             if name not in self._running:
@@ -113,6 +117,7 @@ class _Running:
         self.entry = entry
         self.stopping = asyncio.Event()
         self.is_starting = False  # the process may exist, but its pid isn't known yet
+        self.is_cut_off_job = False
         self._process: asyncio.subprocess.Process | None = None
         self.task = asyncio.create_task(self._run())
 
@@ -135,6 +140,10 @@ class _Running:
         while not self.stopping.is_set():
             began_s = loop.time()
             code = await self._supervise()
+            if self.stopping.is_set() and code not in (0, EXIT_NOT_LEADING):
+                self.is_cut_off_job = (
+                    not self.entry.respawn and RunOptions.of("", self.entry.arguments).is_job
+                )
             if self.stopping.is_set() or not self.entry.respawn:
                 logger.info("%s: exited with code %d", name, code)
                 break
@@ -169,6 +178,11 @@ class _Running:
         code = await self._process.wait()
         self._process = None
         return 128 - code if code < 0 else code
+
+
+def _severity(code: int) -> int:
+    """Having nothing to do hides neither a failure nor work that was done."""
+    return -1 if code == EXIT_NOT_LEADING else code
 
 
 def _stop_with(parent: int) -> None:

@@ -10,6 +10,8 @@ WATCHDOG: Final = "run/watchdog.py"
 SUPERVISOR: Final = "run/supervisor.py"
 OF_COMMAND: Final = "tests/run/test_command.py"
 OF_ENDINGS: Final = "tests/run/test_endings.py"
+OF_CODES: Final = "tests/run/test_exit_codes.py"
+OF_NEVER_BEGAN: Final = "tests/run/test_never_began.py"
 OF_PROOF: Final = "tests/run/test_proof.py"
 OF_STOPS: Final = "tests/run/test_stops.py"
 
@@ -124,7 +126,7 @@ PROGRAMS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "once-per: a lost response loses the run",
         "run/once_per.py",
-        "if record.token == term.token and",
+        "if self._sent is not None and",
         "if False and",
         (suite("tests/run/test_once_per.py"),),
     ),
@@ -132,8 +134,85 @@ PROGRAMS: Final[tuple[Mutant, ...]] = (
         "once-per: a lost run is silent",
         SUPERVISOR,
         "await self._once_per.report_if_lost()",
-        "pass",
+        "False",
         (suite("tests/run/test_lost_runs.py::test_quiet_host_reports_a_run_that_is_lost_behind_a_hung_one"),),
+    ),
+    Mutant(
+        "withdrawal: a stalled write arrives afterwards",
+        "run/once_per.py",
+        " or version == sent.version:",
+        ":",
+        (suite(f"{OF_NEVER_BEGAN}::test_write_that_arrives_after_its_withdrawal_is_rejected"),),
+    ),
+    Mutant(
+        "withdrawal: a later run is erased",
+        "run/once_per.py",
+        "if sent.is_in(record) or",
+        "if True or",
+        (suite(f"{OF_NEVER_BEGAN}::test_withdrawal_keeps_a_later_run"),),
+    ),
+    Mutant(
+        "withdrawal: the version is not checked",
+        "run/once_per.py",
+        "sent.before, version, None",
+        "sent.before, None, None",
+        (suite(f"{OF_NEVER_BEGAN}::test_withdrawal_keeps_a_run_that_is_recorded_during_it"),),
+    ),
+    Mutant(
+        "withdrawal: a run that has begun is due again",
+        SUPERVISOR,
+        "self._began |= tree.may_have_begun",
+        "pass",
+        (suite(f"{OF_NEVER_BEGAN}::test_host_whose_term_ends_after_the_record_tries_again"),),
+    ),
+    Mutant(
+        "withdrawal: a failed start uses up the period",
+        "run/command_tree.py",
+        "self.started and self._refused is None",
+        "self.started",
+        (suite(f"{OF_NEVER_BEGAN}::test_run_is_due_after_a_failed_start"),),
+    ),
+    Mutant(
+        "withdrawal: the host does not try again",
+        SUPERVISOR,
+        "if not self._restarts and not self._owes_run():",
+        "if not self._restarts:",
+        (suite(f"{OF_NEVER_BEGAN}::test_host_whose_term_ends_after_the_record_tries_again"),),
+    ),
+    Mutant(
+        "exit code: a stopped job has succeeded",
+        "run/exit_code.py",
+        "if options.is_job and was_stopped",
+        "if False and was_stopped",
+        (suite(f"{OF_CODES}::test_job_is_told_and_gets_its_grace_however_the_stop_arrives"),),
+    ),
+    Mutant(
+        "exit code: stopped leftovers have succeeded",
+        "run/exit_code.py",
+        "if code == 0 and had_leftovers",
+        "if False and had_leftovers",
+        (suite(f"{OF_CODES}::test_stopped_leftovers_are_no_success"),),
+    ),
+    Mutant(
+        "exit code: a loss looks like a skipped run",
+        SUPERVISOR,
+        "return EXIT_CUT_OFF if self._began",
+        "return EXIT_NOT_LEADING if self._began",
+        (suite(f"{OF_ENDINGS}::test_a_leader_that_is_evicted_ends_its_tree"),),
+    ),
+    Mutant(
+        "exit code: a wait for an unknown host succeeds",
+        "cli/elections/command.py",
+        "if said.wait is not None:  #",
+        "if False:  #",
+        (suite("tests/cli/test_hints.py::test_wait_for_an_unknown_host_fails"),),
+    ),
+    Mutant(
+        "exit code: a change under a short name succeeds",
+        "cli/elections/command.py",
+        "    if meant.names:\n",
+        "    if False:\n",
+        (suite("tests/cli/test_hints.py::test_pause_of_a_schedule_needs_its_full_name"),),
     ),
     Mutant(
         "a standby keeps its dead watchdog",
