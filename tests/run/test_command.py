@@ -166,9 +166,9 @@ def test_one_of_several_jobs_runs_without_waiting(hosts: Hosts) -> None:
 def test_waiting_has_a_limit(hosts: Hosts) -> None:
     hosts.start("sh", "-c", f'echo on > "{hosts.path("on")}"; sleep 300')
     until_written(hosts.path("on"))
-    code, out, err = hosts.run("echo", "started", options=("--wait", "0.5"))
+    code, out, err = hosts.run("echo", "started", options=("--wait", "5"))
     assert (code, out) == (75, "")
-    assert "not elected within 0.5 s" in err
+    assert "not elected within 5 s" in err
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])

@@ -101,14 +101,16 @@ PROGRAMS = {
         Result(1, "saved\n", files={"log": "saved\n"}),
         wrapper=("timeout", "60"),
         signal=signal.SIGTERM,
+        differs={"code": 123, "err": r"incumbent: e: COMMAND was told to stop.*\(exit code 1\)\n"},
+        manual="A job that was told to stop gets 123",
     ),
     "child of a stopped job": Program(
         BASH + f"{LISTEN} signals 60; echo no",
         Result(-signal.SIGTERM, files={"signals": "SIGTERM\n"}),
         wrapper=("timeout", "60"),
         signal=signal.SIGTERM,
-        differs={"code": 143},
-        manual="exits with 128 plus the signal's number",
+        differs={"code": 123, "err": r"incumbent: e: COMMAND was told to stop.*\(exit code 143\)\n"},
+        manual="A job that was told to stop gets 123",
     ),
     "worker of a stopped service": Program(
         BASH + f"trap 'sleep 0.2; kill -HUP $!; wait; exit' TERM; {LISTEN} signals 60 & wait",
@@ -124,6 +126,7 @@ PROGRAMS = {
         Result(0),
         options=("--stop-grace", "0.7"),
         differs={
+            "code": 123,
             "files": {"signals": "SIGTERM\n"},
             "err": r"incumbent: COMMAND of e left process \d+ running.*\n",
         },
