@@ -68,7 +68,7 @@ def test_job_that_fails_with_75_does_not_look_skipped(hosts):
 def test_due_run_in_a_paused_election_does_not_look_skipped(hosts):
     assert hosts.run("true")[0] == 0
     subprocess.run([*INCUMBENT, "pause", hosts.url, "e"], check=True)
-    code, _, errors = hosts.run("true", options=(*CRON, "--wait", "1", "--ttl", "1"))
+    code, _, errors = hosts.run("true", options=(*CRON, "--wait", "5", "--ttl", "2"))
     assert code == 125
     assert "a run is due but was not started here" in errors
 
