@@ -21,6 +21,7 @@ from incumbent.engines.cluster.doctor import findings
 from incumbent.engines.examination import Severity
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
 from incumbent.leadership.election import Election
+from incumbent.leadership.notice import STOP_GRACE_S
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.net.address import Address, show_address
@@ -37,7 +38,7 @@ POLL_RATE_MAX: Final = 10_000
 OPEN_TIMEOUT_S: Final = 10.0
 VOTERS_TIMEOUT_S: Final = 10.0
 WARM_S: Final = 10.0
-DRAIN_S: Final = 5.0
+TIMEOUT_S: Final = 5.0
 
 
 def dashboard(arguments: argparse.Namespace) -> int:
@@ -121,8 +122,8 @@ async def _operate(election: Election, asked: OperationRequest, user: str) -> tu
         candidate=asked.candidate,
         to=asked.candidate,
         warm=WARM_S,
-        drain=DRAIN_S,
-        timeout=DRAIN_S,
+        drain=STOP_GRACE_S,
+        timeout=TIMEOUT_S,
         wait=None,
         force=True,
         reason=Reason.EVICTED,

@@ -63,9 +63,9 @@ def _with_successor(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--drain",
         type=seconds_option,
-        default=5.0,
+        default=8.0,
         metavar="S",
-        help="seconds for the leader's work to end (default: 5)",
+        help="seconds for the leader's work to end (default: 8)",
     )
 
 
