@@ -66,3 +66,26 @@ async def test_the_kubernetes_engine_conforms(check: Check, tmp_path: Path) -> N
     skipped = await run_check(check, KubernetesHarness(tmp_path))
     if skipped:
         pytest.skip(skipped)
+
+
+class HarnessWithTimes:
+    """Always on the fake, because no API server that the tests can start has such versions."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    @asynccontextmanager
+    async def service(self) -> AsyncIterator[KubernetesService]:
+        async with KubernetesFake() as api:
+            api.store.versions_are_times = True
+            api.store.replica_lag = 50
+            url = f"kubernetes://default?kubeconfig={api.kubeconfig(self._path / 'kubeconfig')}"
+            yield KubernetesService(api, url)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
+async def test_it_conforms_with_versions_of_19_digits(check: Check, tmp_path: Path) -> None:
+    skipped = await run_check(check, HarnessWithTimes(tmp_path))
+    if skipped:
+        pytest.skip(skipped)

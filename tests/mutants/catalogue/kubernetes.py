@@ -10,15 +10,33 @@ PLACE: Final = "engines/kubernetes/"
 ENGINE: Final = suite("tests/engines/kubernetes/test_engine.py")
 TURNS: Final = suite("tests/engines/kubernetes/test_turns.py")
 CLAIMS: Final = PLACE + "claims.py"
+TOKENS: Final = PLACE + "tokens.py"
+INFORMER: Final = PLACE + "informer.py"
 TROUBLE: Final = suite("tests/engines/kubernetes/test_trouble.py")
 LATE: Final = suite(
     "tests/engines/kubernetes/test_trouble.py::test_what_arrives_after_a_later_leave_is_deleted"
 )
 RESTORES: Final = suite("tests/engines/kubernetes/test_restores.py")
+VERSIONS: Final = suite("tests/engines/kubernetes/test_versions.py")
+WATCHES: Final = suite("tests/engines/kubernetes/test_refused_watches.py")
 SKIPPING: Final = suite("tests/engines/kubernetes/test_skipping.py")
 REFUSALS: Final = suite("tests/engines/kubernetes/test_refusals.py")
 
 KUBERNETES: Final[tuple[Mutant, ...]] = (
+    Mutant(
+        "a 19-digit version is cut to a token's lowest bits",
+        TOKENS,
+        "version // NS_PER_US",
+        "version & 0xFF",
+        (VERSIONS,),
+    ),
+    Mutant(
+        "a 19-digit counter gives two terms one token",
+        CLAIMS,
+        "        check_token_is_spent(election)\n",
+        "",
+        (VERSIONS,),
+    ),
     Mutant(
         "a skip deletes a member's Lease without comparing its version",
         PLACE + "engine.py",
@@ -178,7 +196,7 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a token need not rise",
-        CLAIMS,
+        TOKENS,
         "    if election is not None and token <= token_of(election):",
         "    if False:",
         (ENGINE,),
@@ -314,7 +332,7 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a token is of the Lease's own version, also after a restore",
-        CLAIMS,
+        TOKENS,
         "    revision = max(snapshot.revision, 0 if election is None else version_of(election))",
         "    revision = snapshot.revision if election is None else version_of(election)",
         (RESTORES,),

@@ -46,8 +46,8 @@ from incumbent.engines.kubernetes.leases import (
 )
 from incumbent.engines.kubernetes.observed import Observed
 from incumbent.engines.kubernetes.snapshot import GroupSnapshot, QueuedLease
-from incumbent.errors import IncarnationChanged, MemberGone, Unsupported
-from incumbent.ids import TOKEN_NATIVE_MAX, make_token
+from incumbent.engines.kubernetes.tokens import check_token_is_spent, next_token
+from incumbent.errors import IncarnationChanged, MemberGone
 
 BEHIND_OURS_RETRY_S: Final = 1.0
 RETRY_AFTER_S_MIN: Final = 0.001
@@ -95,7 +95,7 @@ class Claims:
         is_free = may_create if election is None else not spec(election, "holderIdentity")
         if not is_free:
             return None
-        token = _next_token(election, before)
+        token = next_token(election, before)
         write = leases.create if election is None else leases.update
         try:
             if not is_new:
@@ -139,7 +139,7 @@ class Claims:
             ours = bool(holder_of(election))
             retry_after = BEHIND_OURS_RETRY_S if ours else self._retry_after(election)
             return Waiting(holder, LeaseCursor(snapshot.revision, (name_of(election), me.name)), retry_after)
-        token = _next_token(election, snapshot)
+        token = next_token(election, snapshot)
         await _prevent_skip(leases, me)
         taken = await leases.update(_taken(election, me, token, member.group))
         return await self._look_again(leases, member, taken, cell)
@@ -165,6 +165,7 @@ class Claims:
     ) -> Claimed:
         """The claim, from an `election` that shows the member as the holder. So the cell in it is at least as new as the claim."""
         assert election is not None
+        check_token_is_spent(election)
         session = session_of_member(member.group, member.id) or ""
         held, name = self.held.setdefault(session, {}), name_of(election)
         # A slow response can arrive after the session has won the election again.
@@ -225,21 +226,3 @@ def _still_there(snapshot: GroupSnapshot, member: Member) -> QueuedLease:
     if snapshot.raised_at > member.revision:
         raise IncarnationChanged("the incarnation was raised since this member joined")
     return me
-
-
-def _next_token(election: Lease | None, snapshot: GroupSnapshot) -> int:
-    """The next token, made of the revision at which the group was read.
-
-    After a restore, the election's Lease has an old version. If the restore raised the revision, as etcd recommends for Kubernetes,
-    only the group's revision is above all earlier tokens. Raises IncarnationChanged when the token would not be higher.
-    """
-    revision = max(snapshot.revision, 0 if election is None else version_of(election))
-    if not 0 < revision <= TOKEN_NATIVE_MAX:
-        raise Unsupported(f"the resourceVersion {revision} does not fit in the 56 bits of a fencing token")
-    token = make_token(snapshot.incarnation, revision)
-    if election is not None and token <= token_of(election):
-        raise IncarnationChanged(
-            f"the new token {token} is not higher than the previous one, {token_of(election)}, because the "
-            "cluster was restored; run `incumbent engine bump URL --above TOKEN`"
-        )
-    return token

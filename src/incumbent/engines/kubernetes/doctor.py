@@ -22,6 +22,7 @@ from incumbent.engines.kubernetes.leases import (
 )
 from incumbent.engines.kubernetes.refusals import missing
 from incumbent.engines.kubernetes.rights import missing_rights
+from incumbent.engines.kubernetes.tokens import token_number
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, Unsupported
 
 SESSIONS_MANY: Final = 500
@@ -82,10 +83,10 @@ async def _revisions(leases: Leases) -> list[Finding]:
         versions = version_of(made), version_of(changed)
     except Unsupported as error:
         return [Finding(Severity.FAULT, "revisions-unusable", str(error))]
-    if versions[0] < versions[1]:
+    if token_number(versions[0]) < token_number(versions[1]):
         return []
     words = (
-        f"resourceVersions do not increase ({versions}), so they cannot be used as fencing tokens; use "
+        f"resourceVersions do not increase enough ({versions}) to be used as fencing tokens; use "
         "another engine"
     )
     return [Finding(Severity.FAULT, "revisions-unusable", words)]

@@ -4,7 +4,8 @@ It needs the `kubernetes` and `testing` extras.
 
 - `fake.faults` drops responses, and delays or rejects requests.
 - `fake.forbidden` lists the verbs that the client may not use.
-- `fake.store` holds the Leases. It can also simulate a missing namespace, a lagging cache and a restored etcd.
+- `fake.store` holds the Leases. It can also simulate a missing namespace, a lagging cache, a restored etcd
+  and GKE's resourceVersions of 19 digits.
 - `fake.compact()` ends watches with 410 Gone.
 - Changing `fake.token` expires the old credentials.
 - `await fake.stop()` and `await fake.start()` stop and restart the API server.

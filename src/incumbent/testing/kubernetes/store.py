@@ -37,6 +37,9 @@ SUFFIX_CHARS: Final = "bcdfghjklmnpqrstvwxz2456789"
 """For generated names: without vowels, so that they do not form words."""
 HISTORY_MAX: Final = 10_000
 """Events that are kept. Older ones are deleted."""
+FIRST_TIME_NS: Final = 1_800_000_000_000_000_001
+"""The first resourceVersion that is a time."""
+TIME_STEP_NS: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +55,8 @@ class Store:
     """The Leases of the fake API server, and the history of their changes.
 
     Reads with ``resourceVersion=0`` are `replica_lag` revisions behind. If `namespaces` is set, no others exist.
+    Set `versions_are_times`, at any moment, for resourceVersions of 19 digits, which some GKE clusters have. They
+    look like times in nanoseconds, and each write is a microsecond after the one before.
     """
 
     revision: int = 1000
@@ -61,6 +66,7 @@ class Store:
     compacted: int = 1000
     pulse: asyncio.Event = field(default_factory=asyncio.Event)
     namespaces: set[str] | None = None
+    versions_are_times: bool = False
 
     # --- reading --------------------------------------------------------------------------------------------------
 
@@ -190,7 +196,7 @@ class Store:
                 )
         if dry_run:
             return copy.deepcopy(old)
-        self.revision += 1
+        self._advance()
         del self.leases[namespace, name]
         gone = copy.deepcopy(old)
         gone["metadata"]["resourceVersion"] = str(self.revision)
@@ -224,8 +230,14 @@ class Store:
 
     # --- within ---------------------------------------------------------------------------------------------------
 
+    def _advance(self) -> None:
+        if self.versions_are_times:
+            self.revision = max(self.revision + TIME_STEP_NS, FIRST_TIME_NS)
+        else:
+            self.revision += 1
+
     def _put(self, kind: str, lease: Lease, before: Lease | None) -> Lease:
-        self.revision += 1
+        self._advance()
         stored = copy.deepcopy(lease)
         stored["metadata"]["resourceVersion"] = str(self.revision)
         self.leases[stored["metadata"]["namespace"], stored["metadata"]["name"]] = stored
@@ -248,7 +260,8 @@ class Store:
             raise bad_request(f"{resource_version!r} is not a resource version")
         if int(resource_version) > self.revision:
             raise Refused(504, "Timeout", f"Too large resource version: {resource_version}", retry_after_s=1)
-        stale = max(self.revision - self.replica_lag, self.compacted)
+        step = TIME_STEP_NS if self.versions_are_times else 1
+        stale = max(self.revision - self.replica_lag * step, self.compacted)
         return max(stale, int(resource_version))
 
     def _at(self, revision: int) -> dict[Key, Lease]:
