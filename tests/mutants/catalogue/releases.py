@@ -164,7 +164,7 @@ RELEASES = (
     mutant(
         "any caller counts as a with statement",
         "hosts/frames",
-        "return at > 0 and code[at] in WITH",
+        "return at > 0 and code[at] == WITH",
         "return True",
         f"{GENERATORS}test_inspecting_a_hold_does_not_release_its_lock",
     ),
