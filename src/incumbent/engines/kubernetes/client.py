@@ -26,6 +26,7 @@ from incumbent.engines.kubernetes.refusals import (
     NotThere,
     StoreFull,
     Unauthorized,
+    WatchRefused,
     parsed,
     refusal,
 )
@@ -159,7 +160,7 @@ class ApiServer:
     async def watch(
         self, revision: int, selector: str, *, seconds: int, slack_s: float
     ) -> AsyncIterator[dict[str, Any]]:
-        """The events after a revision, for `seconds`. Raises Gone, EngineUnavailable, NotAllowed."""
+        """The events after a revision, for `seconds`. Raises Gone, WatchRefused, EngineUnavailable."""
         query = {
             "resourceVersion": str(revision),
             "labelSelector": selector,
@@ -177,21 +178,27 @@ class ApiServer:
             yield event
 
     async def try_watch(self, timeout_s: float) -> None:
-        """Open a watch and close it, to find out whether it is allowed. Raises as `watch`."""
+        """Open a watch and close it, to find out whether it is allowed. Raises EngineUnavailable and the errors of `refusal`."""
         query = {"fieldSelector": f"metadata.name={PROBE}", "timeoutSeconds": "1"}
-        async with aclosing(self._watched(query, timeout_s)) as lines:
-            await anext(lines)
+        try:
+            async with aclosing(self._watched(query, timeout_s)) as lines:
+                await anext(lines)
+        except WatchRefused as refused:
+            raise refused.error from None
 
     async def _watched(self, query: Mapping[str, str], silence_s_max: float) -> AsyncGenerator[bytes, None]:
         """Yields an empty line when the API server has accepted the watch, and then the watch's lines."""
         credential = await self._renew_access(silence_s_max)
-        target, status = self.path(query={"watch": "1", **query}), 0
+        target = self.path(query={"watch": "1", **query})
+        status = 0
+        retry_after_s = 0.0
         async with aclosing(
             self._http.lines(target, self.headers(), silence_s_max=silence_s_max)  # type: ignore[type-var]
         ) as items:
             async for item in items:
                 if isinstance(item, ResponseHead):
                     status = item.status
+                    retry_after_s = parse_retry_after(item.headers) or 0.0
                     if status == 401:
                         self._rejected(credential)
                     if status == 200:
@@ -200,9 +207,13 @@ class ApiServer:
                 elif status == 200:
                     yield item
                 else:
-                    raise self.judged("watch", refusal("watch", status, item))
+                    raise self._watch_error(status, item, retry_after_s)
         if status != 200:
-            raise self.judged("watch", refusal("watch", status, b""))
+            raise self._watch_error(status, b"", retry_after_s)
+
+    def _watch_error(self, status: int, body: bytes, retry_after_s: float) -> Exception:
+        error = self.judged("watch", refusal("watch", status, body))
+        return error if isinstance(error, Gone) else WatchRefused(error, retry_after_s)
 
     def _connections(self) -> HttpClient:
         access = self.access

@@ -7,6 +7,7 @@ the informer knows the namespace as it was at that write or later, without askin
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
 from contextvars import Context
@@ -39,11 +40,13 @@ from incumbent.engines.kubernetes.leases import (
     version_of,
 )
 from incumbent.engines.kubernetes.observed import Observed
+from incumbent.engines.kubernetes.refusals import WatchRefused
 from incumbent.engines.kubernetes.snapshot import incarnation_of
 from incumbent.errors import EngineUnavailable, IncumbentError, WatchLost
 from incumbent.system.backoff import Backoff
 from incumbent.system.recent import Recent
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 WATCH_S: Final = 10
@@ -54,6 +57,10 @@ EVENT_WITHIN_S: Final = 0.05
 """How long an event is waited for, before the group is read from the server."""
 PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 2.0
+RETRY_AFTER_S_MAX: Final = 60.0
+"""The longest pause that the server can request."""
+STEADY_S: Final = 1.0
+"""A stream that lasts this long has worked, so the pauses start again from the shortest."""
 REMEMBERED_MAX: Final = 8192
 """Names whose last change is remembered. Beyond that all are forgotten, and a new watch with an older cursor wakes once."""
 LISTS_MAX: Final = 3
@@ -114,6 +121,7 @@ class Informer:
         """The revision that the stream has reached."""
         self._lost = 0  # rises when the stream is lost: watches from before end
         self._connected = False
+        self._is_refused = False  # a refusal was logged, and no stream has worked since
         self._breaks = 0  # `history.breaks` when all Leases were read last
         self._closed = False
         self._pulse = asyncio.Event()
@@ -249,18 +257,22 @@ class Informer:
     # --- following ------------------------------------------------------------------------------------------------
 
     async def _run(self, *, must_read: bool = False) -> None:
-        """Pause between attempts, for servers that end each stream at once."""
+        """Most attempts begin with a list of the namespace, so the pause between them grows until a stream works."""
         backoff = Backoff(min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX)
         while True:
             lost = False
+            retry_after_s = 0.0
             try:
                 if must_read or self._history.breaks != self._breaks:
                     await self._relist()
                     must_read = False
-                    backoff.reset()
-                await self._follow()
+                await self._follow_and_reset(backoff)
             except Gone:
                 must_read = True  # the changes since are not available: read all Leases, and wake all watches
+            except WatchRefused as refused:
+                self._warn_once(refused)
+                retry_after_s = min(refused.retry_after_s, RETRY_AFTER_S_MAX)
+                lost = True
             except IncumbentError as error:
                 logger.info("the watch on the API server was lost: %s", error)
                 lost = True
@@ -272,9 +284,26 @@ class Informer:
                 self._connected = False
                 self._lost += 1
                 self._wake_all()
-            await backoff.pause()
-            if not lost:
+            await sleep(max(backoff.next_s(), retry_after_s))
+
+    async def _follow_and_reset(self, backoff: Backoff) -> None:
+        """Reset the pauses if the stream has worked, however it ends."""
+        loop = asyncio.get_running_loop()
+        steady_at_s = loop.time() + STEADY_S
+        try:
+            await self._follow()
+        except WatchRefused:
+            steady_at_s = math.inf  # an overloaded server queues a request before it rejects it
+            raise
+        finally:
+            if loop.time() >= steady_at_s:
                 backoff.reset()
+                self._is_refused = False
+
+    def _warn_once(self, refused: WatchRefused) -> None:
+        if not self._is_refused:
+            logger.warning("the API server rejects watches, so changes are noticed late: %s", refused)
+        self._is_refused = True
 
     async def _list(self) -> tuple[Listed, Recent[str, UnusedLease]]:
         """All Leases, but only FREE_KNOWN_MAX of the free elections. Raises Gone."""

@@ -49,6 +49,15 @@ class Gone(Exception):
     """The requested revision was compacted."""
 
 
+class WatchRefused(Exception):
+    """The server responded to a watch with an error. `retry_after_s` is from its Retry-After header, or 0."""
+
+    def __init__(self, error: Exception, retry_after_s: float) -> None:
+        super().__init__(str(error))
+        self.error = error
+        self.retry_after_s = retry_after_s
+
+
 class Unauthorized(NotAllowed, EngineUnavailable):
     """The credentials were rejected. API servers also answer 401 while their authenticator is down, so a retry may help."""
 
