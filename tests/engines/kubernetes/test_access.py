@@ -86,6 +86,9 @@ def test_a_kubeconfig_in_yaml_is_read(tmp_path: Path) -> None:
         ("a: 2024-13-45", "date"),
         ("[]", "object"),
         ("{}", "current-context"),
+        ("", "current-context"),
+        (config(user={"token": "one\ntwo"}), "users[u].user.token"),
+        (config(server=""), "clusters[c].cluster.server"),
         (config(user={"exec": {"command": "aws"}}), "users[u].user.exec.apiVersion"),
         (config(user={"auth-provider": {"name": "gcp"}}), "auth-provider"),
         (config(user={"username": "u", "password": "p"}), "username"),
@@ -195,7 +198,7 @@ def test_a_pod_uses_its_service_account(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr(access_module, "SERVICE_ACCOUNT", tmp_path)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", "6443")
-    monkeypatch.delenv("KUBERNETES_SERVICE_PORT_HTTPS", raising=False)
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT_HTTPS", "443")  # it stays when a pod overrides the other two
     with pytest.raises(InvalidInput):
         open_access(KubernetesSettings("", "", ""))
     (tmp_path / "ca.crt").write_text(authority.file.read_text())
@@ -235,6 +238,55 @@ async def test_tls_and_a_client_certificate(tmp_path: Path, close_later: CloseLa
         ).kubeconfig
         with pytest.raises(EngineUnavailable):
             await connect(f"kubernetes://default?kubeconfig={file}")
+
+
+@pytest.mark.parametrize(
+    "form",
+    ["wrapped", "inline key", "inline certificate", "comment", "token block", "two documents", "no scheme"],
+)
+async def test_what_kubectl_accepts_connects(form: str, tmp_path: Path) -> None:
+    def inline(data: bytes) -> str:
+        return base64.b64encode(data).decode()
+
+    authority = Authority(tmp_path / "ca")
+    served, ours = authority.issue("127.0.0.1"), authority.issue("client")
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(authority.file))
+    tls.load_cert_chain(served.certificate, served.key)
+    tls.verify_mode = ssl.CERT_REQUIRED
+    async with KubernetesFake(tls=tls) as fake:
+        ca = authority.file.read_bytes()
+        cluster = {"server": fake.url, "certificate-authority-data": inline(ca)}
+        user = {"token": fake.token, "client-certificate": str(ours.certificate), "client-key": str(ours.key)}
+        match form:
+            case "wrapped":
+                cluster["certificate-authority-data"] = base64.encodebytes(ca).decode()
+            case "inline key":
+                user["client-key-data"] = inline(Path(user.pop("client-key")).read_bytes())
+            case "inline certificate":
+                user["client-certificate-data"] = inline(Path(user.pop("client-certificate")).read_bytes())
+            case "comment":
+                cluster["certificate-authority-data"] = inline("# Zürich\n".encode() + ca)
+            case "token block":
+                user["token"] += "\n"
+            case "no scheme":
+                cluster["server"] = fake.url.removeprefix("https://")
+        text = config(user, **cluster)
+        if form == "two documents":
+            text = f"---\n{text}\n---\n"
+        engine = await connect(f"kubernetes://default?kubeconfig={place(tmp_path, text).kubeconfig}")
+        try:
+            assert (await engine.roster("e")).members == ()
+        finally:
+            await engine.close()
+
+
+@pytest.mark.parametrize(("server", "has_tls"), [("localhost:8001", False), ("api.example:6443", True)])
+def test_a_server_without_a_scheme_is_only_plain_on_loopback(
+    server: str, tmp_path: Path, *, has_tls: bool
+) -> None:
+    access = open_access(place(tmp_path, config(server=server)))
+    assert f"{access.host}:{access.port}" == server
+    assert (access.tls is not None) is has_tls
 
 
 def root_without_key_identifiers(path: Path) -> tuple[Path, TlsFiles]:

@@ -233,3 +233,10 @@ async def test_mistakes_are_named_without_the_secret(
 async def test_a_token_in_the_kubeconfig_takes_precedence(api: Any, plugin: ScriptPlugin) -> None:
     async with opened(plugin.url(api, user={"token": api.token})):
         assert not (plugin.folder / "runs").exists()
+
+
+async def test_a_plugin_may_print_yaml(api: Any, plugin: ScriptPlugin) -> None:
+    status = f"status:\n  token: {api.token}\n  expirationTimestamp: {in_seconds(3600)}\n"
+    (plugin.folder / "output").write_text(f"apiVersion: {V1}\nkind: ExecCredential\n{status}")
+    async with opened(plugin.url(api)) as engine:
+        assert (await engine.roster("e")).members == ()

@@ -38,6 +38,27 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
         (VERSIONS,),
     ),
     Mutant(
+        "a list resets the pause after a refused watch",
+        INFORMER,
+        "                    must_read = False\n",
+        "                    must_read = False\n                    backoff.reset()\n",
+        (WATCHES,),
+    ),
+    Mutant(
+        "a watch ignores Retry-After",
+        INFORMER,
+        "max(backoff.next_s(), retry_after_s)",
+        "backoff.next_s()",
+        (WATCHES,),
+    ),
+    Mutant(
+        "a server without a scheme gets the token in plain text",
+        PLACE + "kubeconfig.py",
+        'is_loopback(urlsplit(f"//{server}").hostname or "") and not has_ca',
+        "not has_ca",
+        (suite("tests/engines/kubernetes/test_access.py"),),
+    ),
+    Mutant(
         "a skip deletes a member's Lease without comparing its version",
         PLACE + "engine.py",
         "leases.delete_unchanged(id, uid_of(found.lease), version_of(found.lease))",

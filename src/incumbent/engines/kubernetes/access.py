@@ -33,9 +33,7 @@ def reopen_access(access: ApiAccess) -> ApiAccess:
 
 def _from_pod(settings: KubernetesSettings) -> ApiAccess:
     host = os.environ.get("KUBERNETES_SERVICE_HOST", "")
-    port = (
-        os.environ.get("KUBERNETES_SERVICE_PORT_HTTPS") or os.environ.get("KUBERNETES_SERVICE_PORT") or "443"
-    )
+    port = os.environ.get("KUBERNETES_SERVICE_PORT") or "443"
     if not host or not port.isdecimal():
         raise InvalidInput(
             "url", "this process is not running in a pod", "specify a kubeconfig with ?kubeconfig=/path"

@@ -144,10 +144,14 @@ class ExecPlugin:
         raise EngineUnavailable(f"the exec plugin {self.command[0]} did not finish in {PLUGIN_TIMEOUT_S:g} s")
 
     def _parse(self, output: bytes) -> PluginCredential:
+        is_json = output.lstrip().startswith(b"{")
+        decode = msgspec.json.decode if is_json else msgspec.yaml.decode
         try:
-            said = msgspec.json.decode(output, type=_ExecCredential)
+            said = decode(output, type=_ExecCredential)
+        except ImportError:
+            raise self._unusable("did not print JSON", "if it prints YAML, pip install pyyaml") from None
         except msgspec.DecodeError, ValueError, RecursionError:  # not chained: it may quote a secret
-            raise self._unusable("did not print a JSON ExecCredential with a status") from None
+            raise self._unusable("did not print a JSON or YAML ExecCredential with a status") from None
         if (said.api_version, said.kind) != (self.api_version, "ExecCredential"):
             problem = (
                 f"printed {said.kind[:40]} {said.api_version[:80]}, not ExecCredential {self.api_version}"

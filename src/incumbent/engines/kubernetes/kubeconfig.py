@@ -20,6 +20,7 @@ from incumbent.engines.kubernetes.exec_plugin import API_VERSIONS, ExecPlugin
 from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.engines.tls import checking_context
 from incumbent.errors import InvalidInput
+from incumbent.net.address import is_loopback
 from incumbent.system.textfile import read_text
 
 KUBECONFIG_BYTES_MAX: Final = 1024 * 1024
@@ -48,9 +49,9 @@ class KubeconfigPart:
 
     def decoded(self, name: str) -> bytes:
         try:
-            return base64.b64decode(self.text(name), validate=True)
+            return base64.b64decode(self.text(name), ignorechars=b"\r\n")
         except ValueError as error:
-            raise self.invalid(name, "is not base64", "encode the value as base64, on one line") from error
+            raise self.invalid(name, "is not base64", "encode the value as base64") from error
 
     def child(self, name: str, said: Mapping[str, Any]) -> KubeconfigPart:
         return KubeconfigPart(self.file, said, f"{self.prefix}{name}.")
@@ -76,7 +77,7 @@ def read_access(settings: KubernetesSettings) -> ApiAccess:
     user = _named(configs, "users", "user", user_name) if user_name else KubeconfigPart(whole, {})
     _refuse_unsupported(cluster, user)
     try:
-        server = urlsplit(cluster.text("server"))
+        server = urlsplit(_server_url(cluster))
         port = server.port
     except ValueError as error:
         raise cluster.invalid("server", "has an invalid host or port", "use https://host:port") from error
@@ -96,10 +97,28 @@ def read_access(settings: KubernetesSettings) -> ApiAccess:
         cluster.text("tls-server-name") or server.hostname,
         settings.namespace or context.text("namespace") or NAMESPACE_DEFAULT,
         token_file=user.path("tokenFile"),
-        static_token=user.text("token"),
+        static_token=_token(user),
         files=(*paths, *(path for path in certificates if path is not None)),
         plugin=_plugin(cluster, user),
     )
+
+
+def _server_url(cluster: KubeconfigPart) -> str:
+    """A server without a scheme gets TLS, unless it looks like a local `kubectl proxy`."""
+    server = cluster.text("server")
+    if "://" in server:
+        return server
+    has_ca = cluster.text("certificate-authority") or cluster.text("certificate-authority-data")
+    if is_loopback(urlsplit(f"//{server}").hostname or "") and not has_ca:
+        return f"http://{server}"
+    return f"https://{server}"
+
+
+def _token(user: KubeconfigPart) -> str:
+    token = user.text("token").strip()  # a YAML block ends with a line break
+    if not (token.isascii() and token.isprintable()):
+        raise user.invalid("token", "cannot be sent in a header", "write it on one line, in ASCII")
+    return token
 
 
 def _plugin(cluster: KubeconfigPart, user: KubeconfigPart) -> ExecPlugin | None:
@@ -133,9 +152,8 @@ def _plugin(cluster: KubeconfigPart, user: KubeconfigPart) -> ExecPlugin | None:
 
 def _cluster_info(cluster: KubeconfigPart) -> dict[str, object]:
     """What `provideClusterInfo` passes to the plugin."""
-    authority, file = cluster.decoded("certificate-authority-data"), cluster.path("certificate-authority")
     try:
-        authority = authority or (file.read_bytes() if file else b"")
+        authority = _pem(cluster, "certificate-authority")
     except OSError as error:
         raise cluster.invalid(
             "certificate-authority", f"cannot be read: {error}", "correct the path"
@@ -175,7 +193,7 @@ def _read_yaml(path: Path, text: str) -> object:
     except ImportError as error:
         raise _bad(f"{path} is YAML, but PyYAML is not installed", "pip install pyyaml") from error
     try:
-        return yaml.safe_load(text)
+        first = next(yaml.safe_load_all(text), None)  # kubectl ignores further documents
     except (yaml.MarkedYAMLError, yaml.reader.ReaderError) as error:
         position = error.problem_mark.index if isinstance(error, yaml.MarkedYAMLError) else error.position
         line = text.count("\n", 0, position) + 1
@@ -183,6 +201,7 @@ def _read_yaml(path: Path, text: str) -> object:
         raise _bad(
             f"{path}, line {line}: invalid YAML", "correct the syntax, and indent with spaces, not tabs"
         ) from None
+    return {} if first is None else first
 
 
 def _refuse_unsupported(cluster: KubeconfigPart, user: KubeconfigPart) -> None:
@@ -200,22 +219,30 @@ def _refuse_unsupported(cluster: KubeconfigPart, user: KubeconfigPart) -> None:
 def _tls(cluster: KubeconfigPart, user: KubeconfigPart, from_plugin: bytes = b"") -> ssl.SSLContext:
     inline, authority = cluster.decoded("certificate-authority-data"), cluster.path("certificate-authority")
     with _loading(cluster, "certificate-authority-data" if inline else "certificate-authority"):
-        tls = checking_context(
-            str(authority) if authority and not inline else None, inline=inline.decode() if inline else None
-        )
+        if inline:
+            # Only comments can contain other characters, and the library rejects them.
+            tls = checking_context(inline=inline.decode("ascii", "backslashreplace"))
+        else:
+            tls = checking_context(str(authority) if authority else None)
     certificate, key = user.path("client-certificate"), user.path("client-key")
     certificate_data, key_data = (user.decoded(f"client-{part}-data") for part in ("certificate", "key"))
     if from_plugin or certificate_data or key_data:
         source = "exec's certificate" if from_plugin else "client-certificate-data or client-key-data"
         # The file has mode 0600. The library loads from files only.
         with _loading(user, source), tempfile.NamedTemporaryFile() as pem:
-            pem.write(from_plugin or certificate_data + b"\n" + key_data)
+            pem.write(from_plugin or _pem(user, "client-certificate") + b"\n" + _pem(user, "client-key"))
             pem.flush()
             tls.load_cert_chain(pem.name, password="")  # or OpenSSL prompts
     elif certificate:
         with _loading(user, "client-certificate or client-key"):
             tls.load_cert_chain(certificate, key, password="")
     return tls
+
+
+def _pem(part: KubeconfigPart, name: str) -> bytes:
+    """The inline data, or else the file's contents, or else nothing. Raises OSError."""
+    file = part.path(name)
+    return part.decoded(f"{name}-data") or (file.read_bytes() if file else b"")
 
 
 @contextmanager
