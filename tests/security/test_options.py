@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 
+from incumbent.cli.serve.settings import settings as serve_settings
 from incumbent.engines import registry
 from incumbent.engines.url import FILE_OPTIONS, EngineUrl, read_url
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed
@@ -65,13 +66,22 @@ def test_the_home_of_an_unknown_user_is_reported_as_a_missing_file():
     [
         *(f"{start}?tls_ca=" for start in ("etcd://h", "redis://h", "cluster://h:1")),
         *("redis://h?ssl_ca_certs=", "zookeeper://h?tls=1&tls_certificate="),
-        *("postgresql://h/app?sslrootcert=", "postgresql://h/app?ssl="),
+        *("postgresql://h/app?sslrootcert=", "postgresql://h/app?ssl=", "postgresql://h/app?sslmode="),
+        *("mysql://h/app?ssl-mode=", "redis+sentinel://h/main?tls_ca=", "redis+socket:///s?tls="),
+        *("kubernetes://app?kubeconfig=", "cluster://h:1?secret_file="),
     ],
 )
-def test_an_empty_tls_option_is_accepted_with_a_warning(url, caplog):
-    registry.resolve(url)
-    (message,) = caplog.messages
-    assert f"option {re.split('[?&]', url)[-1][:-1]} is empty" in message
+def test_an_empty_tls_option_is_rejected(url):
+    with pytest.raises(InvalidInput, match="is empty") as raised:
+        registry.resolve(url)
+    assert raised.value.field == re.split("[?&]", url)[-1].removesuffix("=")
+
+
+def test_empty_tls_variables_do_not_start_a_voter_without_tls(tmp_path):
+    flags = {"node": "a", "data_dir": str(tmp_path), "listen": "127.0.0.1:7400"}
+    environment = {f"INCUMBENT_TLS_{name}": "" for name in ("CERTIFICATE", "KEY", "CA")}
+    with pytest.raises(InvalidInput, match="tls_certificate: is empty"):
+        serve_settings(None, environment, flags)
 
 
 def test_a_password_that_starts_with_a_slash_is_rejected_and_not_shown():

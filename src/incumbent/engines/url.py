@@ -164,7 +164,7 @@ class EngineUrl:
 
 
 def read_url(url: str | EngineUrl) -> EngineUrl:
-    """Parse the URL of a built-in engine, unless this function has already done so. Raises InvalidInput(field="url")."""
+    """Parse the URL of a built-in engine, unless this function has already done so. Raises InvalidInput."""
     if isinstance(url, EngineUrl):
         return url
     url = _with_drive_in_path(without_line_ending(url))
@@ -173,9 +173,10 @@ def read_url(url: str | EngineUrl) -> EngineUrl:
     _reject_ambiguous(url)
     _reject_stray_password(parsed)
     for name, value in parsed.options.items():
-        if not value and (name in FILE_OPTIONS or name.startswith(("tls", "ssl"))):  # often an unset variable
-            logger.warning("the URL's option %s is empty; specify a value, or remove the option", name)
-        elif name in FILE_OPTIONS:
+        if not value and (name in FILE_OPTIONS or name.startswith(("tls", "ssl"))):
+            # It is often an unset variable, which must not turn TLS off or select other credentials.
+            raise InvalidInput(name, "is empty", "specify a value in the URL, or remove the option")
+        if name in FILE_OPTIONS:
             parsed = _with_absolute_file(parsed, name, value)
     return parsed
 

@@ -66,13 +66,15 @@ class TlsFiles:
         """Build the object from three optional settings, or return None if none is set.
 
         Raises:
-            InvalidInput: Only some of them are set. The error names a missing one.
+            InvalidInput: Only some of them are set, or one is empty. The error names it.
         """
         said = {"tls_certificate": certificate, "tls_key": key, "tls_ca": ca}
-        if not any(said.values()):
+        if all(value is None for value in said.values()):
             return None
         for field, value in said.items():
-            if not value:
+            if value == "":  # often an unset variable, which must not turn TLS off
+                raise InvalidInput(field, "is empty", "specify a PEM file, or remove the setting")
+            if value is None:
                 raise InvalidInput(field, "is missing", f"set all of {', '.join(said)}, or none of them")
         return cls(Path(certificate or ""), Path(key or ""), Path(ca or ""))
 

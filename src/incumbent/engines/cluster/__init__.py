@@ -170,7 +170,7 @@ def _tls(url: EngineUrl) -> TlsFiles | None:
     if tls is None:
         return None
     # Both sides show a certificate, so the system's authorities are never enough.
-    files = TlsFiles.of(tls.certificate, tls.key, tls.ca)
+    files = TlsFiles.of(tls.certificate, tls.key, tls.ca or None)
     if files is None:
         raise InvalidInput(
             "tls_certificate", "is missing", "a cluster needs tls_certificate, tls_key and tls_ca"
