@@ -19,9 +19,6 @@ from incumbent.dashboard.security import RequestGate
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address, is_loopback, show_address
 from incumbent.system.unmocked import sleep
-from incumbent.text import get_logger
-
-logger = get_logger("incumbent.dashboard")
 
 CONNECTIONS_MAX: Final = 900
 SHUTDOWN_S_MAX: Final = 3
@@ -37,6 +34,7 @@ class DashboardSettings:
     operate: Operate | None = None
     tls_certificate: str | None = None
     tls_key: str | None = None
+    insecure: bool = False
 
     def __post_init__(self) -> None:
         fix = "pass --credentials-file, a file with one user:password on each line"
@@ -48,6 +46,15 @@ class DashboardSettings:
             raise InvalidInput("--allow-changes", "needs credentials", fix)
         if (self.tls_certificate is None) != (self.tls_key is None):
             raise InvalidInput("--tls-certificate", "must be used together with --tls-key", "pass both")
+        for option, file in (("--tls-certificate", self.tls_certificate), ("--tls-key", self.tls_key)):
+            if file == "":  # often an unset variable, which must not turn TLS off
+                raise InvalidInput(option, "is empty", "specify a PEM file, or remove the option")
+        if self.tls_certificate is None and not self.insecure and not is_loopback(self.listen[0]):
+            raise InvalidInput(
+                "--listen",
+                f"{self.listen[0]} is not loopback, so passwords would cross the network unencrypted",
+                "pass --tls-certificate and --tls-key, or --insecure if only a proxy with TLS can reach it",
+            )
 
 
 class _EmbeddedUvicorn(uvicorn.Server):
@@ -85,8 +92,6 @@ async def serve(
         raise InvalidInput(
             "--tls-certificate", f"the certificate or its key cannot be loaded ({error})", "pass PEM files"
         ) from error
-    if not is_loopback(host) and not config.is_ssl:
-        logger.warning("passwords cross the network unencrypted; use --tls-certificate, or a proxy with TLS")
     server = _EmbeddedUvicorn(config)
     with _bind(settings.listen) as listener:
         serving, feeding = asyncio.create_task(server.serve([listener])), asyncio.create_task(feed.run())

@@ -35,6 +35,11 @@ def _dashboard(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--tls-certificate", metavar="FILE", help="serve HTTPS with this PEM certificate")
     parser.add_argument("--tls-key", metavar="FILE", help="PEM file: the certificate's key")
     parser.add_argument(
+        "--insecure",
+        action="store_true",
+        help="accept passwords without TLS on a non-loopback address, as behind a proxy that terminates TLS",
+    )
+    parser.add_argument(
         "--poll-rate", type=int, default=100, metavar="N", help="elections polled each second (default: 100)"
     )
 

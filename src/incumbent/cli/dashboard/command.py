@@ -60,6 +60,7 @@ def dashboard(arguments: argparse.Namespace) -> int:
         operate=_operate if arguments.allow_changes else None,
         tls_certificate=arguments.tls_certificate,
         tls_key=arguments.tls_key,
+        insecure=arguments.insecure,
     )
     logging.basicConfig(stream=sys.stderr, format="%(asctime)s %(levelname)s %(message)s")
     logging.getLogger("incumbent.dashboard").setLevel(logging.INFO)  # noqa: TID251  - it logs each change
