@@ -210,14 +210,13 @@ async def test_run_works_in_the_form_that_its_error_shows(url, words):
     assert (await run(*(values.get(word, word) for word in form)))[1] == 0
 
 
-async def test_certificates_creates_a_node_certificate(tmp_path, caplog):
+async def test_certificates_creates_a_node_certificate(tmp_path):
     files = TlsFiles(tmp_path / "a.pem", tmp_path / "a.key", tmp_path / "ca.pem")
     await command("certificates", tmp_path, "--client", "a")
+    with pytest.raises(IncumbentError, match="not a node certificate") as raised:
+        ConnectionSecurity(files, is_node=True)
+    await follow(raised.value, "a", tmp_path)
     ConnectionSecurity(files, is_node=True)
-    await follow(caplog.text, "a", tmp_path)
-    caplog.clear()
-    ConnectionSecurity(files, is_node=True)
-    assert not caplog.text
 
 
 async def test_remove_restores_the_spare_replica_of_partitions(tmp_path, url):

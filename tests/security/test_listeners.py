@@ -54,22 +54,25 @@ async def test_node_names_support_other_naming_schemes(listener, ca, tmp_path):
 
 
 @recipes_only
-async def test_shared_certificate_still_works_with_a_warning(listener, ca, tmp_path, caplog):
+async def test_a_replica_with_a_shared_certificate_needs_node_names(listener, ca, tmp_path):
     files = ca.issue("everyone")
     as_strings = TlsFiles(str(files.certificate), str(files.key), str(files.ca))
-    async with serving(listener, tmp_path, tls=as_strings):
-        assert "any client of the same CA can act as a replica" in caplog.text
+    with pytest.raises(InvalidInput, match="could act as a replica"):
+        async with serving(listener, tmp_path / "rejected", tls=as_strings):
+            pass
+    async with serving(listener, tmp_path, tls=as_strings, node_names=["everyone"]) as nodes:
+        assert not await listener.can_replicate(nodes, ca.issue("app"))
 
 
 @recipes_only
 async def test_server_with_client_certificate_is_rejected(listener, ca, tmp_path, caplog):
-    async with serving(listener, tmp_path, tls=ca.issue("app")) as nodes:
+    async with serving(listener, tmp_path, tls=ca.issue("app"), node_names=["app"]) as nodes:
         with pytest.raises(InvalidInput, match="for app is not a node certificate"):
             await listener.request(listener.addresses(nodes), tls=ca.issue("web"), node_names=NODES)
         await nodes.stop("c")
         assert await listener.request(listener.addresses(nodes), tls=ca.issue("web"))
         caplog.clear()
-        nodes.start("c", tls=ca.issue(*NODES))
+        nodes.start("c", tls=ca.issue(*NODES), node_names=())
         await nodes.until(lambda: "for app is not a node certificate" in caplog.text)
 
 

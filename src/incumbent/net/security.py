@@ -13,9 +13,6 @@ from incumbent.net.address import Address
 from incumbent.net.dialing import connect_protocol
 from incumbent.net.streams import MessageStream
 from incumbent.net.tls import DOMAIN, Tls, TlsFiles, dial
-from incumbent.text import get_logger
-
-logger = get_logger("incumbent.recipes")
 
 DIAL_S_MAX: Final = 5.0
 SILENT_CLOSES_MAX: Final = 4
@@ -30,8 +27,8 @@ class ConnectionSecurity:
     """The TLS settings of one node or client.
 
     `node_names` are patterns for the DNS names in the certificates of nodes. By default, a node whose own
-    certificate is for ``NODE.CLUSTER.incumbent`` requires ``*.CLUSTER.incumbent``. Other processes cannot
-    tell what a node's certificate looks like, and accept any that the CA signed.
+    certificate is for ``NODE.CLUSTER.incumbent`` requires ``*.CLUSTER.incumbent``. Other nodes must pass
+    `node_names`. A client cannot tell what a node's certificate looks like, and accepts any that the CA signed.
 
     Raises InvalidInput.
     """
@@ -49,10 +46,11 @@ class ConnectionSecurity:
         if self.tls is not None and is_node and not self._patterns:
             self._patterns = _patterns_like(self.tls.own_names())
             if not self._patterns:
-                logger.warning(
-                    "%s is not a node certificate, so any client of the same CA can act as a replica: "
+                raise InvalidInput(
+                    "tls",
+                    f"{self.tls.files.certificate} is not a node certificate, so any client of the same CA "
+                    "could act as a replica",
                     "create one with `incumbent certificates --voter`, or pass node_names",
-                    self.tls.files.certificate,
                 )
 
     def not_a_node(self, stream: MessageStream[Any]) -> str:

@@ -33,7 +33,7 @@ async def test_records_are_read_from_the_next_leader(tmp_path):
 
 @pytest.mark.slow
 async def test_nodes_and_clients_speak_tls(tmp_path):
-    tls = Authority(tmp_path / "certificates").issue("node")
+    tls = Authority(tmp_path / "certificates").issue("node.lines.incumbent")
     async with running(tmp_path, tls=tls) as nodes, nodes.client() as client:
         await append(client, 0, "tea")
         async with PartitionClient("lines", nodes.addresses.values()) as stranger:
@@ -101,7 +101,7 @@ def test_wrong_arguments_are_refused(field, options):
 
 @pytest.mark.slow
 async def test_node_whose_certificate_is_not_a_nodes_receives_no_records(tmp_path, caplog):
-    tls = Authority(tmp_path / "certificates").issue("node")
+    tls = Authority(tmp_path / "certificates").issue("node.lines.incumbent")
     async with running(tmp_path, "b", tls=tls, replicas=2, minimum=1) as nodes, nodes.client() as client:
         nodes.start("a", node_names=["*.nodes.example"])
         await append(client, 0, "tea")

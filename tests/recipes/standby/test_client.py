@@ -98,13 +98,13 @@ async def test_a_client_that_gave_up_goes_on(tmp_path):
 @pytest.mark.slow
 async def test_replicas_and_clients_with_certificates_of_one_authority(tmp_path):
     """A client without one is not served."""
-    tls = Authority(tmp_path / "ca").issue("total")
+    tls = Authority(tmp_path / "ca").issue("node.total.incumbent")
     async with running(tmp_path, "ab", minimum=2, tls=tls) as replicas, replicas.client() as client:
         assert await client.send(b"1") == (b"1",)
         async with StandbyClient("total", replicas.addresses.values()) as stranger:
             with pytest.raises(InvalidInput, match="tls"):
                 await asyncio.wait_for(stranger.send(b"1"), 20)
-        other = Authority(tmp_path / "other").issue("total")
+        other = Authority(tmp_path / "other").issue("node.total.incumbent")
         async with StandbyClient("total", replicas.addresses.values(), tls=other) as stranger:
             with pytest.raises(InvalidInput, match="tls"):
                 await asyncio.wait_for(stranger.send(b"1"), 20)

@@ -119,7 +119,7 @@ async def test_copy_that_led_without_a_commit_discredits_no_later_leader(tmp_pat
 
 @pytest.mark.parametrize("secured", [False, True])
 async def test_client_and_subscriber_follow_a_group_whose_replicas_were_all_replaced(tmp_path, secured):
-    tls = Authority(tmp_path / "ca").issue("total") if secured else None
+    tls = Authority(tmp_path / "ca").issue("node.total.incumbent") if secured else None
     async with (
         steady(tmp_path, "a", tls=tls) as replicas,
         StandbyClient("total", [replicas.addresses["a"]], tls=tls) as client,

@@ -240,7 +240,7 @@ def test_priorities_give_equal_shares_also_without_any_one_node(names, shards):
 
 @pytest.mark.slow
 async def test_shared_port_requires_tls_if_it_is_configured(tmp_path):
-    options = {"tls": Authority(tmp_path / "ca").issue("total"), "shards": 2}
+    options = {"tls": Authority(tmp_path / "ca").issue("node.total.incumbent"), "shards": 2}
     async with steady(tmp_path, "ab", kind=Nodes, minimum=2, **options) as nodes:
         async with nodes.client(**options) as client:
             assert await client.send("x", b"1") == (b"1",)
