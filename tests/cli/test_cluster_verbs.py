@@ -2,10 +2,14 @@
 
 import asyncio
 import json
+import os
+import subprocess
+import sys
 from contextlib import AsyncExitStack
 
 import pytest
 
+from incumbent.engines.cluster.backup import read_backup
 from incumbent.kv.api import PutKey
 from incumbent.net.address import show_address
 from tests.cli.operating import command, follow
@@ -114,11 +118,50 @@ async def test_init_reports_a_formed_cluster_only_if_it_has_a_leader(
         assert ("formed: a, b" in output) == can_connect
         assert ("no leader is known to a, b" in output) != can_connect
         if not can_connect:
-            assert "none" in await follow(output, *options(two))
+            assert "none" in await follow(output, *options(two), "--timeout", 0.5, code=1)
 
 
-async def test_a_snapshot_named_like_standard_output_is_written_with_a_warning(three, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    assert "a pipe gets no backup" in await run(three, "snapshot", "-")
-    assert (tmp_path / "-").stat().st_size > 0
-    assert "warning" not in await run(three, "snapshot", "backup")
+async def snapshot_to(output, voters, directory):
+    """Return the exit code and standard error of `cluster snapshot -`."""
+    words = [sys.executable, "-m", "incumbent", "cluster", "snapshot", "-", *map(str, options(voters))]
+    done = await asyncio.to_thread(
+        subprocess.run, words, stdout=output, stderr=subprocess.PIPE, text=True, cwd=directory, check=False
+    )
+    return done.returncode, done.stderr
+
+
+async def test_a_snapshot_on_standard_output_can_be_restored(three, tmp_path):
+    async with three.client() as client:
+        await client.submit(PutKey(b"k", b"the value"), timeout=10)
+    with (tmp_path / "backup").open("wb") as output:
+        code, errors = await snapshot_to(output, three, tmp_path)
+    assert code == 0
+    assert "bytes: " in errors
+    assert not (tmp_path / "-").exists()
+    assert b"the value" in read_backup(tmp_path / "backup").state
+    await command("cluster", "restore", tmp_path / "backup", "--node", "n", "--data-dir", tmp_path / "new")
+
+
+@pytest.mark.linux
+async def test_a_snapshot_that_standard_output_cannot_take_fails(three, tmp_path):
+    reader, closed_pipe = os.pipe()
+    os.close(reader)
+    keyboard, terminal = os.openpty()
+    full_disk = os.open("/dev/full", os.O_WRONLY)
+    try:
+        for output, words in ((closed_pipe, "Broken pipe"), (terminal, "terminal"), (full_disk, "No space")):
+            code, errors = await snapshot_to(output, three, tmp_path)
+            assert code == 2
+            assert words in errors
+    finally:
+        for descriptor in (closed_pipe, keyboard, terminal, full_disk):
+            os.close(descriptor)
+
+
+async def test_status_fails_without_a_majority_even_while_a_leader_is_reported(three):
+    await three.stop("c")
+    assert (await run_json(three, "status"))["majority"] is True
+    await three.stop("b")
+    output = await run(three, "status", code=1)
+    assert "unreachable" in output
+    assert "no majority" in output

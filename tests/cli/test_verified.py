@@ -203,6 +203,7 @@ TABLE = {
     "cluster status": Row(
         Case(all_voters, f"{{at}} --cluster typo {SOON}", 2, "typo"),
         Case(one_voter_down, "{at}", 0, "unreachable"),
+        (Case(no_majority, "{at}", 1, "no majority"),),
     ),
     "cluster digest": Row(
         Case(all_voters, f"{{at}} --cluster typo {SOON}", 2, "typo"),

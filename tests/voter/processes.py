@@ -87,7 +87,10 @@ class Processes:
         )  # fmt: skip
 
     def status(self, of: str = "a") -> Mapping[str, Mapping[str, Any]]:
-        nodes: Mapping[str, Mapping[str, Any]] = self.ask("status", of=of)["nodes"]
+        """Also without a majority, when the command exits with 1."""
+        done = self.try_to("status", of=of)
+        assert done.returncode in (0, 1), done.stderr
+        nodes: Mapping[str, Mapping[str, Any]] = json.loads(done.stdout)["nodes"]
         return nodes
 
     def form(self, *names: str, witnesses: tuple[str, ...] = ()) -> None:

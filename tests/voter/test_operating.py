@@ -75,7 +75,7 @@ def test_two_of_three_disks_are_wiped_and_nothing_is_lost(tmp_path: Path) -> Non
         for name in "bc":
             (tmp_path / name).rename(tmp_path / f"{name}.kept")
         cluster.start("a", "b", "c")
-        until(lambda: all(cluster.try_to("status", of=name).returncode == 0 for name in "abc"))
+        until(lambda: all(cluster.try_to("status", of=name).returncode == 1 for name in "abc"))
         refused = cluster.try_to("init", *cluster.named("a", "b", "c"), of=None)
         assert refused.returncode == 2
         assert "different members" in refused.stderr

@@ -87,14 +87,14 @@ async def test_a_voter_reports_its_slow_write(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-async def test_without_a_majority_status_succeeds_and_doctor_fails(tmp_path, monkeypatch, capsys):
+async def test_without_a_majority_status_and_doctor_fail(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(doctor, "ELECTION_PATIENCE_S", 0)
     async with cluster(tmp_path, *"abc") as nodes:
         await nodes.stop("b", "c")
         await until(lambda: nodes.voters["a"].driver.leadership.leader is None)
         endpoints = show_address(nodes.addresses["a"])
         status = ["cluster", "status", "--cluster", "app", "--endpoints", endpoints]
-        assert await asyncio.to_thread(main, status) == 0
+        assert await asyncio.to_thread(main, status) == 1
         capsys.readouterr()
         assert await asyncio.to_thread(main, ["doctor", url_of(nodes), "--json"]) == 1
         assert json.loads(capsys.readouterr().out)["findings"][0]["code"] == "no-raft-leader"

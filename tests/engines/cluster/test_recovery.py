@@ -190,13 +190,15 @@ async def test_tokens_rise_after_a_second_restore_from_an_older_backup(tmp_path,
         assert await new_token(url_of(one)) > before
 
 
-async def test_a_damaged_record_of_restores_causes_a_warning(tmp_path, caplog):
+async def test_a_damaged_record_of_restores_stops_the_restore(tmp_path):
     state = Machine().snapshot()
     taken = {"index": 1, "term": 1, "bytes": len(state), "crc": zlib.crc32(state)}
     write_backup(tmp_path / "backup", CLUSTER, taken, state)
     (tmp_path / "restored.incarnation").write_text("?")
-    await command("cluster", "restore", tmp_path / "backup", *into(tmp_path))
-    assert "tokens may fall" in caplog.text
+    restore = ("cluster", "restore", tmp_path / "backup", *into(tmp_path))
+    assert "tokens could fall" in await command(*restore, code=2)
+    (tmp_path / "restored.incarnation").write_text("3")
+    await command(*restore)
 
 
 @pytest.mark.parametrize("variable", ["INCUMBENT_TLS_CA", "INCUMBENT_SECRET_FILE"])

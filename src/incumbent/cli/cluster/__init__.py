@@ -26,7 +26,11 @@ def _cluster(parser: argparse.ArgumentParser) -> None:
     init.add_argument(
         "--witness", action="append", default=[], metavar="NAME", help="a node that votes but stores no data"
     )
-    _cluster_verb(verbs, "status", "show the state of every node")
+    _cluster_verb(
+        verbs,
+        "status",
+        "show the state of every node; exits with 1 unless a majority of the voters responds with the same leader",
+    )
     _cluster_verb(
         verbs,
         "digest",
@@ -61,7 +65,7 @@ def _cluster(parser: argparse.ArgumentParser) -> None:
         help="check this election without contacting the cluster; can be repeated",
     )
     snapshot = _cluster_verb(verbs, "snapshot", "write a backup of all acknowledged writes")
-    snapshot.add_argument("file", metavar="FILE", help="the backup file to create")
+    snapshot.add_argument("file", metavar="FILE", help="the backup file to create, or - for standard output")
     restored = _cluster_verb(
         verbs, "restore", "create a new one-node cluster's data directory from a backup", endpoints=False
     )

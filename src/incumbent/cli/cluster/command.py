@@ -21,7 +21,8 @@ from incumbent.cli.options import (
 from incumbent.cli.serve import TLS_OPTIONS
 from incumbent.cli.serve.settings import read_rules
 from incumbent.engines.cluster import parse_remote
-from incumbent.engines.cluster.backup import read_backup, restore, write_backup
+from incumbent.engines.cluster.backup import read_backup, restore, stream_backup, write_backup
+from incumbent.engines.cluster.doctor import ELECTION_PATIENCE_S, PAUSE_S
 from incumbent.engines.url import read_url
 from incumbent.errors import EngineUnavailable, InvalidInput
 from incumbent.ids import ClusterName, NodeId, name_of
@@ -29,23 +30,34 @@ from incumbent.net.tls import Tls, TlsFiles
 from incumbent.system.unmocked import sleep
 from incumbent.text import join_lines, one_line
 from incumbent.voter.client.client import ClusterClient
+from incumbent.voter.client.majority import has_led_majority, is_majority
 from incumbent.voter.client.operator import NodeReport, Operator
-from incumbent.voter.transport.access import read_secret, rules_for, warn_of_open_secret
-from incumbent.voter.unused_rules import covered_by, list_elections
+from incumbent.voter.rule_coverage import covered_by, list_elections
+from incumbent.voter.transport.access import (
+    are_elections_open,
+    check_secret_stays_here,
+    read_secret,
+    rules_for,
+)
 
 DIGEST_PAUSE_S: Final = 0.2
+STANDARD_OUTPUT: Final = "-"
 Output = dict[str, Any]
 
 
 def cluster(arguments: argparse.Namespace) -> int:
     """Carry out the verb, and print its result. Raises IncumbentError.
 
-    Returns 1 if `rules` found one that covers no election, or `digest` found different states.
+    Returns 1 if `rules` found one that covers no election, `digest` found different states, or `status` found no majority.
     """
     output = asyncio.run(_run(arguments))
     if "warning" in output:
         print(one_line(f"incumbent: warning: {output['warning']}"), file=sys.stderr)
-    print(json.dumps(output, indent=1) if arguments.json else _shown(arguments.verb, output))
+    shown = json.dumps(output, indent=1) if arguments.json else _shown(arguments.verb, output)
+    print(shown, file=sys.stderr if output.get("file") == STANDARD_OUTPUT else sys.stdout)
+    if output.get("majority") is False:
+        print("incumbent: no majority of the voters responds with the same leader", file=sys.stderr)
+        return 1
     return 1 if output.get("uncovered") or output.get("same") is False else 0
 
 
@@ -114,8 +126,18 @@ async def _init(operator: Operator, arguments: argparse.Namespace) -> Output:
 
 
 async def _status(operator: Operator, _: argparse.Namespace) -> Output:
-    reports = await operator.everyone()
-    return {"nodes": {n: r if isinstance(r, dict) else {"unreachable": r} for n, r in reports.items()}}
+    """If a majority runs without a common leader, an election may be under way, so it gets a moment to finish."""
+    loop = asyncio.get_running_loop()
+    patience_s = min(loop.time() + ELECTION_PATIENCE_S, operator.deadline)
+    while True:
+        reports = await operator.everyone()
+        members = [report for report in reports.values() if isinstance(report, dict) and "role" in report]
+        has_majority = has_led_majority(members)
+        if has_majority or not is_majority(members) or loop.time() >= patience_s:
+            break
+        await sleep(PAUSE_S)
+    nodes = {n: r if isinstance(r, dict) else {"unreachable": r} for n, r in reports.items()}
+    return {"nodes": nodes, "majority": has_majority}
 
 
 async def _digest(operator: Operator, _: argparse.Namespace) -> Output:
@@ -223,14 +245,17 @@ async def _rules(operator: Operator, arguments: argparse.Namespace) -> Output:
 
 
 async def _snapshot(operator: Operator, arguments: argparse.Namespace) -> Output:
-    taken, state = await operator.fetch_state()
-    write_backup(Path(arguments.file), operator.cluster, taken, state)
-    output: Output = {"file": arguments.file, "index": taken["index"], "bytes": taken["bytes"]}
-    if arguments.file == "-":
-        output["warning"] = (
-            "the backup is in the file ./-, and NOT on standard output, so a pipe gets no backup; specify a file name"
+    is_streamed = arguments.file == STANDARD_OUTPUT
+    if is_streamed and (sys.stdout is None or sys.stdout.isatty()):
+        raise InvalidInput(
+            "file", "is -, but standard output is a terminal or closed", "redirect it, or specify a file name"
         )
-    return output
+    taken, state = await operator.fetch_state()
+    if is_streamed:
+        stream_backup(sys.stdout.fileno(), operator.cluster, taken, state)
+    else:
+        write_backup(Path(arguments.file), operator.cluster, taken, state)
+    return {"file": arguments.file, "index": taken["index"], "bytes": taken["bytes"]}
 
 
 async def _restore(operator: Operator, arguments: argparse.Namespace) -> Output:

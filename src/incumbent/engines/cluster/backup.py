@@ -43,7 +43,7 @@ from incumbent.kv.machine import FIRST_REVISION, Machine
 from incumbent.storage.identity import Identity, open_existing, open_identity
 from incumbent.storage.log import DIRECTORY, RaftLog, log_exists
 from incumbent.system.atomic_file import write_atomically
-from incumbent.text import describe_damage, get_logger
+from incumbent.text import describe_damage
 
 MAGIC: Final = b"INCBAK\x00\x01"
 FORMAT: Final = 1
@@ -63,16 +63,31 @@ def write_backup(path: Path, cluster: str, taken: Mapping[str, Any], state: byte
     """Write the whole file durably, or nothing. Raises InvalidInput if it exists; StorageFailed."""
     if path.exists():
         raise InvalidInput("file", f"{path} already exists", "choose another file name")
+    parts = _parts(cluster, taken, state)
+    try:
+        # The file holds all elections and their secrets.
+        write_atomically(path, *parts, mode=0o600)
+    except OSError as error:
+        raise StorageFailed(f"writing {path} failed: {error}") from error
+
+
+def stream_backup(descriptor: int, cluster: str, taken: Mapping[str, Any], state: bytes) -> None:
+    """Write the same bytes as `write_backup` to an open file or pipe. Raises StorageFailed."""
+    parts = _parts(cluster, taken, state)
+    try:
+        with open(descriptor, "wb", closefd=False) as stream:
+            stream.writelines(parts)
+    except OSError as error:
+        raise StorageFailed(f"writing the backup failed: {error}") from error
+
+
+def _parts(cluster: str, taken: Mapping[str, Any], state: bytes) -> tuple[bytes, ...]:
     if len(state) != taken["bytes"] or zlib.crc32(state) != taken["crc"]:
         raise StorageCorrupt("the backup was corrupted in transit; fetch it again")
     head = {"format": FORMAT, "cluster": cluster, "written": time.time()}
     head |= {name: taken[name] for name in ("index", "term", "bytes", "crc")}
     encoded = json.dumps(head).encode()
-    try:
-        # The file holds all elections and their secrets.
-        write_atomically(path, MAGIC, _LENGTH.pack(len(encoded)), encoded, state, mode=0o600)
-    except OSError as error:
-        raise StorageFailed(f"writing {path} failed: {error}") from error
+    return MAGIC, _LENGTH.pack(len(encoded)), encoded, state
 
 
 def read_backup(path: Path) -> Backup:
@@ -181,7 +196,11 @@ def _highest_restored(path: Path, incarnation: int) -> int:
         incarnation = max(incarnation, int(record.read_text()) if record.exists() else 0)
         write_atomically(record, b"%d" % min(incarnation, TOKEN_INCARNATION_MAX))
     except (OSError, ValueError) as error:
-        get_logger(__name__).warning("%s cannot be updated, so tokens may fall: %s", record, error)
+        raise InvalidInput(
+            "file",
+            f"{record} cannot be updated, so tokens could fall: {error}",
+            "make it writable, and check that it contains only a number",
+        ) from error
     return incarnation
 
 
