@@ -88,7 +88,6 @@ FOLLOWED = {
     "voter/transport/formation.py: cluster init": [f"{ADVICE}init_forms"],
     "voter/transport/formation.py: cluster add": [f"{ADVICE}add_or_replace"] * 2,
     "voter/transport/formation.py: cluster replace": [f"{ADVICE}add_or_replace"] * 2,
-    "voter/unused_rules.py: cluster rules": ["voter/test_access.py::test_a_misspelt_rule"],
     "voter/voter.py: cluster": [f"{ADVICE}cluster_changes"],
 }
 """For each message, the beginning of the id of a test that causes it and then does what it recommends."""

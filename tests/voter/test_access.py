@@ -31,8 +31,9 @@ from incumbent.kv.api import (
 from incumbent.net.tls import Tls, voter_name
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.operator import Operator
+from incumbent.voter.config import check_config
+from incumbent.voter.rule_coverage import covered_by
 from incumbent.voter.transport.access import AccessRule, AccessRules, ClientIdentity, parse_rules, read_secret
-from incumbent.voter.unused_rules import covered_by
 from incumbent.voter.voter import VoterConfig
 from tests.closing import CloseLater
 from tests.net.certificates import Authority
@@ -44,6 +45,7 @@ RULES = (
     AccessRule("orders/*", frozenset({"app-1"})),
     AccessRule("orders/eu", secret=SECRET),
     AccessRule(None, frozenset({"ops"})),
+    AccessRule("free", frozenset({"app-1", "app-2"}), SECRET),
 )
 TIMEOUT_S = 5.0
 
@@ -59,7 +61,8 @@ FREE = PutKey(member_key("free", "m"), b"")
 @pytest.mark.parametrize(
     ("asked", "stranger", "app", "secret"),
     [
-        (FREE, True, True, True),  # no rule is about it
+        (FREE, True, True, True),
+        (PutKey(member_key("orders", "m"), b""), False, False, False),  # no rule covers it
         (ORDERS, False, True, True),
         (PutKey(cell_key("orders/us", "c"), b""), False, True, False),
         (Once(LeaseId(1), 1, 0, ORDERS), False, True, True),
@@ -94,7 +97,8 @@ def test_who_may_ask_what(asked: Command | Query, stranger: bool, app: bool, sec
 
 def test_who_may_look_and_operate() -> None:
     access = AccessRules(CLUSTER, RULES)
-    assert access.may_look(who(), *group_range("free"))
+    assert access.may_look(who("app-2"), *group_range("free"))
+    assert not access.may_look(who("app-2"), *group_range("without a rule"))
     assert not access.may_look(who(), *group_range("orders/eu"))
     assert access.may_look(who("app-1"), *group_range("orders/eu"))
     assert access.may_operate(who("ops"))
@@ -105,13 +109,19 @@ def test_who_may_look_and_operate() -> None:
     )  # operators need a rule once there is any
 
 
+def test_rules_only_for_operators_leave_the_elections_open() -> None:
+    access = AccessRules(CLUSTER, (AccessRule(None, frozenset({"ops"})),))
+    assert access.may_ask(who(), ORDERS)
+    assert not access.may_operate(who())
+
+
 def test_a_pattern_knows_the_star_and_the_question_mark_only() -> None:
     access = AccessRules(
         CLUSTER, (AccessRule("jobs[1]", frozenset({"app-1"})), AccessRule("run-?", frozenset({"app-1"})))
     )
-    for election, restricted in (("jobs[1]", True), ("jobs1", False), ("run-1", True), ("run-12", False)):
-        assert access.may_look(who("app-2"), *group_range(election)) is not restricted
-        assert access.may_look(who("app-1"), *group_range(election))
+    for election, covered in (("jobs[1]", True), ("jobs1", False), ("run-1", True), ("run-12", False)):
+        assert access.may_look(who("app-1"), *group_range(election)) is covered
+        assert not access.may_look(who("app-2"), *group_range(election))
 
 
 @pytest.mark.parametrize(
@@ -126,7 +136,6 @@ def test_a_pattern_knows_the_star_and_the_question_mark_only() -> None:
     ],
 )
 def test_a_rule_covers_what_recipes_derive_from_the_name(derived: str) -> None:
-    """Else a stranger could take the lock of an election that he may not enter."""
     app, other = who("app-1"), who("app-2")
     access = AccessRules(CLUSTER, (AccessRule("billing", frozenset({"app-1"})),))
     assert access.may_look(app, *group_range(derived))
@@ -134,7 +143,7 @@ def test_a_rule_covers_what_recipes_derive_from_the_name(derived: str) -> None:
     for key in (member_key(derived, "m"), cell_key(derived, "history")):
         assert access.may_ask(app, PutKey(key, b""))
         assert not access.may_ask(other, PutKey(key, b""))
-    assert access.may_look(other, *group_range(f"{derived}s/x"))  # another name
+    assert not access.may_look(app, *group_range(f"{derived}s/x"))  # another name
     outright = AccessRules(
         CLUSTER, (*access._rules, AccessRule(derived.replace("queue", "*"), frozenset({"app-2"})))
     )
@@ -214,7 +223,15 @@ class Restricted(Cluster):
     rules = RULES
 
     def config(self, name: str) -> VoterConfig:
-        return replace(super().config(name), allow=self.rules)
+        return replace(super().config(name), allow=self.rules, insecure=self._tls is None)
+
+
+def test_rules_need_tls_or_insecure(tmp_path: Path) -> None:
+    config = replace(Cluster(tmp_path, "a").config("a"), allow=RULES)
+    with pytest.raises(InvalidInput, match="rules need TLS"):
+        check_config(config)
+    check_config(replace(config, insecure=True))
+    check_config(replace(config, tls=Authority(tmp_path / "ca").issue(voter_name("a", CLUSTER))))
 
 
 async def test_rules_without_tls_are_told_at_every_start(
@@ -269,13 +286,10 @@ async def test_by_certificate_over_real_sockets(tmp_path: Path, close_later: Clo
 
 
 @pytest.mark.slow
-async def test_a_misspelt_rule_is_told_in_the_log_and_by_a_command(
+async def test_a_misspelt_rule_opens_nothing_and_a_command_finds_it(
     tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    monkeypatch.setattr("incumbent.voter.unused_rules.CHECK_AFTER_S", 3.0)
     (tmp_path / "secret").write_text(SECRET)
     one = Restricted(tmp_path, "a")
     one.rules = (
@@ -289,9 +303,9 @@ async def test_a_misspelt_rule_is_told_in_the_log_and_by_a_command(
         async with incumbent.connect(f"cluster://{host}:{port}?secret_file={tmp_path}/secret") as cluster:
             assert await led(cluster, "orders/eu")
             assert await led(cluster, "free")
-        while "covers no election" not in caplog.text:
-            await asyncio.sleep(0.05)
-        assert [r.args[1] for r in caplog.records if "covers no" in r.msg] == ["misspelt"]
+        async with incumbent.connect(f"cluster://{host}:{port}") as stranger:
+            with pytest.raises(NotAllowed):
+                await led(stranger, "free")
         file = tmp_path / "node.toml"
         rules = "".join(
             f'[[allow]]\nelection = "{name}"\nnames = ["x"]\n' for name in ("orders/*", "misspelt")
@@ -308,7 +322,7 @@ async def test_a_misspelt_rule_is_told_in_the_log_and_by_a_command(
         ]
         assert await asyncio.to_thread(main, [*command, "--endpoints", f"{host}:{port}"]) == 1
         assert capsys.readouterr().out == (
-            "orders/*: orders/eu\nmisspelt: COVERS NO ELECTION\nopen to every client: free\n"
+            "orders/*: orders/eu\nmisspelt: COVERS NO ELECTION\ndenied, because no rule covers them: free\n"
         )
         assert (
             await asyncio.to_thread(main, [*command, "--election", "orders/1", "--election", "misspelt"]) == 0
@@ -326,7 +340,6 @@ async def test_by_secret_through_the_whole_api(tmp_path: Path) -> None:
         host, port = one.addresses["a"]
         for query, admitted in (("", False), (f"?secret_file={tmp_path}/secret", True)):
             async with incumbent.connect(f"cluster://{host}:{port}{query}") as cluster:
-                assert await led(cluster, "free")
                 if admitted:
                     assert await led(cluster, "orders/eu")
                 else:

@@ -11,8 +11,9 @@ import incumbent
 from incumbent import recipes
 from incumbent.contrib.running_jobs import RunningJobs
 from incumbent.errors import NotAllowed
+from incumbent.voter.rule_coverage import list_elections
 from incumbent.voter.transport.access import AccessRule, rules_for
-from incumbent.voter.unused_rules import list_elections
+from tests.cli.operating import command
 from tests.net.ports import free_port
 from tests.recipes.standby.replicas import Total
 from tests.voter.cluster import Cluster
@@ -26,7 +27,7 @@ ON_AN_ELECTION = {"BackgroundCampaign"}
 class Restricted(Cluster):
     def config(self, name):
         rules = (AccessRule(NAME, secret=SECRETS["app"]), AccessRule(None, secret=SECRETS["ops"]))
-        return replace(super().config(name), allow=rules)
+        return replace(super().config(name), allow=rules, insecure=True)
 
 
 async def forever(*_):
@@ -119,6 +120,11 @@ async def test_a_client_that_the_rule_omits_can_use_nothing_that_a_recipe_stores
             await app.engine.roster(group)
             with pytest.raises(NotAllowed):
                 await guest.engine.roster(group)
+            name = f"semaphore/{NAME}" if group.startswith("semaphore/") else group
+            for verb in ("status", "why"):  # they read related groups too
+                await command(verb, f"{url}?secret_file={tmp_path}/app", name, code=None)
+        for words in (["list"], ["prune", "--older-than", 0]):
+            await command(*words, f"{url}?secret_file={tmp_path}/app", code=None)
 
 
 @pytest.mark.parametrize(

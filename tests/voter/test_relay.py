@@ -34,7 +34,9 @@ from tests.voter.cluster import CLUSTER, STEADY, Cluster, until
 from tests.voter.firewall import firewall
 
 SECRET = "a secret of enough characters"
-RULES = (AccessRule("orders", frozenset({"app"}), SECRET),)
+STRANGER = "the secret of another client"
+FOR_STRANGER = AccessRule("public", frozenset({"stranger"}), STRANGER)
+RULES = (AccessRule("orders", frozenset({"app"}), SECRET), FOR_STRANGER)
 ORDERS = PutKey(member_key("orders", "m"), b"")
 PUBLIC = PutKey(member_key("public", "m"), b"")
 LISTING = Read(Range(*groups_range("")), keys_only=True)
@@ -48,7 +50,7 @@ class Voters(Cluster):
     restricted = ""
 
     def config(self, name):
-        return replace(super().config(name), allow=RULES if name in self.restricted else ())
+        return replace(super().config(name), allow=RULES if name in self.restricted else (), insecure=True)
 
     def server(self, name):
         return self.voters[name]._formation.calls
@@ -125,7 +127,7 @@ async def test_a_relayed_request_has_the_permissions_of_its_client(
             stranger = await dial(voters, tls=Tls(authority.issue("stranger")))
         else:
             app = await dial(voters, secrets=[SECRET])
-            stranger = await dial(voters)
+            stranger = await dial(voters, secrets=[STRANGER])
         assert isinstance(await app.ask(Submit(ORDERS), relay=True), AnswerDone)
         assert isinstance(await stranger.ask(Submit(PUBLIC), relay=True), AnswerDone)
         for request in (Submit(ORDERS), Read(Range(ORDERS.key))):
@@ -139,8 +141,11 @@ async def test_a_listing_continues_after_a_short_page_that_the_follower_hides(tm
     async with running(tmp_path, "b") as voters, voters.client("a") as own:
         for command in (PutKey(member_key("audit", "m"), b""), ORDERS, PUBLIC):
             await own.submit(command, timeout=20)
-        voters.server("a")._access = AccessRules(CLUSTER, [AccessRule("audit", secret=SECRET)])
-        assert keys(await (await dial(voters)).ask(LISTING, relay=True)) == [PUBLIC.key]
+        voters.server("a")._access = AccessRules(
+            CLUSTER, [AccessRule("orders", secret=STRANGER), FOR_STRANGER]
+        )
+        stranger = await dial(voters, secrets=[STRANGER])
+        assert keys(await stranger.ask(LISTING, relay=True)) == [PUBLIC.key]
 
 
 async def test_a_client_cannot_borrow_a_certificate(tmp_path, dial):

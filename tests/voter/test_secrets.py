@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
@@ -12,19 +13,21 @@ from typing import Any
 import msgspec
 import pytest
 
+from incumbent.cli import main
+from incumbent.engines.cluster.doctor import examine
 from incumbent.engines.cluster.remote import open_remote
-from incumbent.errors import IncumbentError
+from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
 from incumbent.ids import LeaseId
-from incumbent.kv.api import LeaseGrant
+from incumbent.kv.api import LeaseGrant, Range
 from incumbent.net.address import Address
 from incumbent.net.framing import LENGTH_BYTES
-from incumbent.voter.client.operator import OperatorConnection
+from incumbent.net.tls import dial as real_dial
+from incumbent.voter.client.operator import Operator, OperatorConnection
 from incumbent.voter.client.voter_connection import VoterConnection
 from incumbent.voter.transport.access import AccessRule
 from incumbent.voter.transport.connection import LIMITS
 from incumbent.voter.transport.frames import Submit
 from incumbent.voter.voter import VoterConfig
-from tests.closing import CloseLater
 from tests.voter.cluster import CLUSTER, Cluster
 
 SECRET = "a secret of enough characters"
@@ -106,7 +109,7 @@ async def test_a_voter_is_shown_it_in_a_second_hello_before_any_call() -> None:
 
 class Restricted(Cluster):
     def config(self, name: str) -> VoterConfig:
-        return replace(super().config(name), allow=(AccessRule("orders", secret=SECRET),))
+        return replace(super().config(name), allow=(AccessRule("orders", secret=SECRET),), insecure=True)
 
 
 async def test_a_secret_in_the_first_hello_also_admits_a_client(tmp_path: Path) -> None:
@@ -126,20 +129,78 @@ async def test_a_secret_in_the_first_hello_also_admits_a_client(tmp_path: Path) 
         await one.stop()
 
 
-async def test_a_secret_that_leaves_the_host_in_the_clear_is_told(
-    caplog: pytest.LogCaptureFixture, close_later: CloseLater
-) -> None:
-    """For one release: then it stays here, unless the URL says that it may go."""
-    beyond = [
-        *VOTER_HELLO[:10],
-        [["a", ["192.0.2.1", 7001]]],
-        [],
-        1,
-    ]  # an address for documentation: nothing is there
-    for says, insecure, told in ((beyond, False, True), (beyond, True, False), (VOTER_HELLO, False, False)):
-        caplog.clear()
-        async with listener(says) as (address, _):
-            engine = close_later(await open_remote([address], CLUSTER, None, (SECRET,), insecure=insecure))
+ELSEWHERE = ("voter.invalid", 7001)
+
+
+@pytest.fixture
+def dialled(monkeypatch: pytest.MonkeyPatch) -> list[Address]:
+    """The attempts to connect to ELSEWHERE, which fail without using the network."""
+    attempts: list[Address] = []
+
+    async def dial(make: Any, address: Address, tls: Any) -> Any:
+        if address[0] == "127.0.0.1":
+            return await real_dial(make, address, tls)
+        attempts.append(address)
+        raise ConnectionRefusedError("not dialled")
+
+    monkeypatch.setattr("incumbent.voter.transport.greeting.dial", dial)
+    return attempts
+
+
+async def test_no_connection_carries_a_secret_to_another_host_without_tls(dialled: list[Address]) -> None:
+    """Also to a voter whose address the client only learns later."""
+    with pytest.raises(InvalidInput, match=r"voter\.invalid without TLS") as raised:
+        await VoterConnection.dial(CLUSTER, ELSEWHERE, LIMITS, secrets=(SECRET,))
+    assert SECRET not in str(raised.value)
+    with pytest.raises(InvalidInput, match="insecure=1"):
+        await Operator(CLUSTER, [], math.inf, secrets=(SECRET,)).inspect(ELSEWHERE)
+    with pytest.raises(InvalidInput, match="insecure=1"):
+        await open_remote([ELSEWHERE], CLUSTER, None, (SECRET,))
+    assert dialled == []
+
+
+async def test_a_client_without_a_secret_dials_any_host(dialled: list[Address]) -> None:
+    with pytest.raises(EngineUnavailable):
+        await VoterConnection.dial(CLUSTER, ELSEWHERE, LIMITS)
+    assert dialled == [ELSEWHERE]
+
+
+async def test_a_cluster_with_a_voter_on_another_host_needs_insecure(dialled: list[Address]) -> None:
+    async with listener([*VOTER_HELLO[:10], [["a", ELSEWHERE]], [], 1]) as (address, heard):
+        with pytest.raises(InvalidInput, match="insecure=1"):
+            await open_remote([address], CLUSTER, None, (SECRET,))
+        assert dialled == []
+        engine = await open_remote([address], CLUSTER, None, (SECRET,), insecure=True)
+        try:
+            with pytest.raises(EngineUnavailable):
+                await engine._link.read(Range(b"key"), timeout=0.05)
+        finally:
             await engine.close()
-        assert ("insecure=1" in caplog.text) is told
-        assert SECRET not in caplog.text
+    assert ELSEWHERE in dialled
+    assert SECRET not in str(heard)
+
+
+@pytest.mark.parametrize(
+    "verb", [["status", "--endpoints", "voter.invalid:7001"], ["init", "a=voter.invalid:7001"]]
+)
+def test_an_operator_needs_insecure(
+    verb: list[str], dialled: list[Address], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "secret").write_text(SECRET)
+    command = ["cluster", *verb, "--secret-file", str(tmp_path / "secret")]
+    assert main(command) == 2
+    assert "--insecure" in capsys.readouterr().err
+    assert dialled == []
+    assert main([*command, "--insecure"]) == 2
+    assert dialled == [ELSEWHERE]
+
+
+async def test_doctor_needs_insecure(dialled: list[Address], tmp_path: Path) -> None:
+    (tmp_path / "secret").write_text(SECRET)
+    url = f"cluster://voter.invalid:7001?secret_file={tmp_path}/secret"
+    with pytest.raises(InvalidInput, match="insecure=1"):
+        await examine(url)
+    assert dialled == []
+    with pytest.raises(EngineUnavailable):
+        await examine(f"{url}&insecure=1")
+    assert dialled == [ELSEWHERE]

@@ -74,7 +74,7 @@ class VoterConfig:
     allow: tuple[AccessRule, ...] = ()
     """Which clients may use which elections (see `access`). Configure the same rules on every node."""
     insecure: bool = False
-    """Allows to listen beyond loopback without TLS."""
+    """Without TLS, allows listening beyond loopback, and `allow`."""
     replace_wait_s: float = 0.0
     """How long an empty node that its peers reject waits for an operator, before it fails."""
 
@@ -122,6 +122,12 @@ def check_config(config: VoterConfig) -> None:
             "listen",
             f"{show_address(config.listen_address)} is not a loopback address, and TLS is not configured",
             "set tls_certificate, tls_key and tls_ca, listen on 127.0.0.1, or set insecure if you trust every host on the network",
+        )
+    if config.tls is None and not config.insecure and config.allow:
+        raise InvalidInput(
+            "allow",
+            "rules need TLS, or a client can bypass them by posing as a node",
+            "set tls_certificate, tls_key and tls_ca, or set insecure if you trust every client",
         )
     _check_timing(config.timing)
 

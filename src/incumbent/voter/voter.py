@@ -38,7 +38,6 @@ from incumbent.voter.loop.driver import Driver, DriverStatus
 from incumbent.voter.loop.notes import Notes, logger
 from incumbent.voter.serving.relay import Relay
 from incumbent.voter.transport.connection import LIMITS, NetworkLimits
-from incumbent.voter.unused_rules import warn_of_unused_rules
 
 __all__ = ["Voter", "VoterConfig", "VoterStatus"]
 
@@ -141,12 +140,6 @@ class Voter:
                 keep_level(driver, formation.network.heard), name="incumbent looks who reads what"
             )
             stack.callback(levelling.cancel)
-            if config.allow:
-                checking = start_task(
-                    warn_of_unused_rules(reporter.client, config.allow, config.node),
-                    name="incumbent checks the rules",
-                )
-                stack.callback(checking.cancel)
             opening.pop_all()  # from now on the driver closes the storage
             stack.push_async_callback(voter._stop)
             yield voter
@@ -169,6 +162,7 @@ class Voter:
             self.driver,
             tls=self._formation.tls,
             secrets=secrets,
+            insecure=self._config.insecure,
         )
 
     def reload_certificates(self) -> bool:

@@ -21,7 +21,11 @@ from tests.voter.cluster import CLUSTER, Cluster
 pytestmark = pytest.mark.slow
 
 SECRET = "a secret of enough characters"
-RULES = (AccessRule("hidden*", secret=SECRET),)
+OTHER = "the secret of another client"
+RULES = (
+    AccessRule("*", secret=SECRET),
+    *(AccessRule(pattern, secret=OTHER) for pattern in ("a*", "before*", "z")),
+)
 
 
 @asynccontextmanager
@@ -30,7 +34,7 @@ async def one_voter(path, **settings):
 
     class Configured(Cluster):
         def config(self, name):
-            return replace(super().config(name), **settings)
+            return replace(super().config(name), insecure=True, **settings)
 
     cluster = Configured(path, "a")
     async with AsyncExitStack() as stack:
@@ -59,7 +63,7 @@ async def names(engine, prefix=""):
 async def test_a_client_lists_and_prunes_only_what_the_rules_allow(tmp_path, monkeypatch):
     monkeypatch.setattr("incumbent.voter.serving.calls.KEYS_READ_MAX", 2)  # some steps find only hidden keys
     async with one_voter(tmp_path, allow=RULES) as client:
-        owner, other = await client(SECRET), await client()
+        owner, other = await client(SECRET), await client(OTHER)
         groups = ["a", *(f"hidden-{n}" for n in range(7)), "lock/hidden", "z"]
         for group in groups:
             await write(owner, group)
@@ -78,7 +82,7 @@ async def test_a_client_lists_and_prunes_only_what_the_rules_allow(tmp_path, mon
 
 async def test_only_allowed_groups_are_announced(tmp_path):
     async with one_voter(tmp_path, allow=RULES) as client:
-        owner, other = await client(SECRET), await client()
+        owner, other = await client(SECRET), await client(OTHER)
         async with aclosing(other.watch_groups()) as changed:
             assert await anext(changed) is None
             for group in ("before the voter watches", "afterwards"):

@@ -70,9 +70,10 @@ async def _run(arguments: argparse.Namespace) -> Output:
     tls = None if files is None else Tls(files)
     secrets = () if arguments.secret_file is None else (read_secret(arguments.secret_file),)
     if secrets and tls is None and not arguments.insecure:
-        nodes = [parse_named("nodes", text)[1] for text in getattr(arguments, "nodes", ())]
-        warn_of_open_secret((host for host, _ in (*endpoints, *nodes)), "--insecure")
-    operator = Operator(arguments.cluster, endpoints, deadline, tls=tls, secrets=secrets)
+        check_secret_stays_here(endpoints)
+    operator = Operator(
+        arguments.cluster, endpoints, deadline, tls=tls, secrets=secrets, insecure=arguments.insecure
+    )
     return await VERBS[arguments.verb](operator, arguments)
 
 
@@ -228,7 +229,9 @@ async def _rules(operator: Operator, arguments: argparse.Namespace) -> Output:
     elections = arguments.election
     if not elections:
         seeds = {f"{host}:{port}": (host, port) for host, port in operator.endpoints}
-        client = ClusterClient(seeds, operator.cluster, tls=operator.tls, secrets=operator.secrets)
+        client = ClusterClient(
+            seeds, operator.cluster, tls=operator.tls, secrets=operator.secrets, insecure=operator.insecure
+        )
         try:
             async with asyncio.timeout_at(operator.deadline):
                 elections = await list_elections(client)
@@ -237,10 +240,13 @@ async def _rules(operator: Operator, arguments: argparse.Namespace) -> Output:
         finally:
             await client.close()
     covered = covered_by(rules, elections)
+    without_rule = [election for election in elections if not rules_for(election, rules)]
+    is_open = are_elections_open(rules)
     return {
         "rules": covered,
         "uncovered": [pattern for pattern, names in covered.items() if not names],
-        "open": [election for election in elections if not rules_for(election, rules)],
+        "open": without_rule if is_open else [],
+        "denied": [] if is_open else without_rule,
     }
 
 
@@ -306,7 +312,11 @@ def _covered(output: Output) -> str:
         f"{pattern}: {', '.join(elections) or 'COVERS NO ELECTION'}"
         for pattern, elections in output["rules"].items()
     ]
-    return join_lines([*lines, f"open to every client: {', '.join(output['open']) or 'none'}"])
+    if not lines:
+        return join_lines([f"open to every client: {', '.join(output['open']) or 'none'}"])
+    return join_lines(
+        [*lines, f"denied, because no rule covers them: {', '.join(output['denied']) or 'none'}"]
+    )
 
 
 def _digests(output: Output) -> str:

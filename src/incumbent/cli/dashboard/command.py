@@ -149,6 +149,7 @@ async def _read_voters(remote: RemoteSettings) -> dict[str, Any]:
             asyncio.get_running_loop().time() + VOTERS_TIMEOUT_S,
             tls=None if remote.tls is None else Tls(remote.tls),
             secrets=remote.read_secrets(),
+            insecure=remote.insecure,
         )
         async with asyncio.timeout_at(operator.deadline):
             reports = await operator.everyone()

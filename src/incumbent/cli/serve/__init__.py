@@ -129,7 +129,12 @@ OPTIONS: Final = (
     ),
     Option("watches-max", "maximum number of client watches on this node (default: 10000)", _count),
     *TLS_OPTIONS,
-    Option("insecure", "allow a non-loopback address without TLS, including for --http", _flag, flag=True),
+    Option(
+        "insecure",
+        "without TLS, allow [[allow]] rules and a non-loopback address, including for --http",
+        _flag,
+        flag=True,
+    ),
 )
 
 

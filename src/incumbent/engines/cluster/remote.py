@@ -18,7 +18,7 @@ from incumbent.ports import report_retry
 from incumbent.system.unmocked import sleep
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.voter_connection import VoterConnection
-from incumbent.voter.transport.access import warn_of_open_secret
+from incumbent.voter.transport.access import check_secret_stays_here
 from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import LIMITS
 from incumbent.voter.transport.frames import Hello
@@ -39,9 +39,13 @@ async def open_remote(
     """Find the cluster through any of `seeds`. Its voters tell the addresses of the others. An empty `cluster` means any cluster. `insecure`: the
     secrets may be sent to other hosts without TLS.
 
-    Raises EngineUnavailable if none of them answers as a member of a formed cluster; IdentityMismatch if they belong to another one.
+    Raises EngineUnavailable if none of them answers as a member of a formed cluster; IdentityMismatch if they belong to another one;
+    InvalidInput if the secrets would leave this host.
     """
     tls = None if files is None else Tls(files)
+    is_loopback_only = bool(secrets) and tls is None and not insecure
+    if is_loopback_only:
+        check_secret_stays_here(seeds)
     deadline = asyncio.get_running_loop().time() + CONNECT_TIMEOUT_S
     trouble: Exception | None = None
     rejections: list[Exception] = []
@@ -56,10 +60,15 @@ async def open_remote(
         while True:
             hello = await first_to_respond(partial(greet, cluster, tls), seeds, on_error)
             if hello is not None:
-                if secrets and tls is None and not insecure:
-                    warn_of_open_secret((host for _, (host, _) in hello.addresses), "insecure=1 in the URL")
+                if is_loopback_only:  # now, instead of when such a voter first leads
+                    check_secret_stays_here(address for _, address in hello.addresses)
                 client = ClusterClient(
-                    dict(hello.addresses), hello.cluster, tls=tls, secrets=secrets, first=hello.node
+                    dict(hello.addresses),
+                    hello.cluster,
+                    tls=tls,
+                    secrets=secrets,
+                    insecure=insecure,
+                    first=hello.node,
                 )
                 return _engine(client, hello.cluster, files, seeds)
             if rejections:

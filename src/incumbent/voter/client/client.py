@@ -91,16 +91,19 @@ class ClusterClient:
         limits: NetworkLimits = LIMITS,
         tls: Tls | None = None,
         secrets: Sequence[str] = (),
+        insecure: bool = False,
         first: str | None = None,
         random: Random | None = None,
     ) -> None:
-        """`first` is the voter to ask first, because it has just responded."""
+        """`first` is the voter to ask first, because it has just responded. `insecure` allows sending the secrets to other
+        hosts without TLS."""
         self._local_addresses = addresses  # not a copy, because the local voter updates them
         self._cluster = cluster
         self._local = local
         self._limits = limits
         self._tls = tls
         self._secrets = tuple(secrets)
+        self._insecure = insecure
         self._random = random or Random(os.urandom(16))
         self._hint = first  # the name of the leader, as far as it is known
         self._last_leader: str | None = None  # the same, but kept when it did not answer
@@ -401,7 +404,14 @@ class ClusterClient:
     def _dial(self, name: str, address: Address) -> Coroutine[Any, Any, VoterConnection]:
         on_led = partial(self._on_led, name) if self._local is None else None
         return VoterConnection.dial(
-            self._cluster, address, self._limits, self._pool.on_hello, on_led, self._tls, self._secrets
+            self._cluster,
+            address,
+            self._limits,
+            self._pool.on_hello,
+            on_led,
+            self._tls,
+            self._secrets,
+            insecure=self._insecure,
         )
 
     async def _caller_while_leading(self, leader: str) -> VoterConnection | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -68,12 +68,18 @@ class OperatorConnection:
     @classmethod
     @asynccontextmanager
     async def dial(
-        cls, cluster: str, address: Address, tls: Tls | None = None, secrets: Sequence[str] = ()
+        cls,
+        cluster: str,
+        address: Address,
+        tls: Tls | None = None,
+        secrets: Sequence[str] = (),
+        *,
+        insecure: bool = False,
     ) -> AsyncIterator[OperatorConnection]:
         """Connect and exchange hellos. Raises EngineUnavailable, or the error that the voter's refusal stands for."""
         line = cls(cluster, address, LIMITS, secrets)
         try:
-            await line._greeting.reach(line._connection, tls, LIMITS.connect_timeout_s)
+            await line._greeting.reach(line._connection, tls, LIMITS.connect_timeout_s, insecure=insecure)
             yield line
         finally:
             line._connection.abort()
@@ -144,14 +150,19 @@ class Operator:
     known: dict[str, Address] = field(default_factory=dict)
     tls: Tls | None = None
     secrets: Sequence[str] = ()
+    # whether the secrets may be sent to other hosts without TLS
+    insecure: bool = False
     # the endpoint to ask first, so that lost hosts delay only the first step of a command
     _responded: Address | None = field(default=None, init=False)
 
     # asking
 
+    def _dial(self, address: Address) -> AbstractAsyncContextManager[OperatorConnection]:
+        return OperatorConnection.dial(self.cluster, address, self.tls, self.secrets, insecure=self.insecure)
+
     async def inspect(self, address: Address) -> NodeReport:
         """The report of one node, in whatever state it is. Raises EngineUnavailable."""
-        async with OperatorConnection.dial(self.cluster, address, self.tls, self.secrets) as line:
+        async with self._dial(address) as line:
             return await line.inspect()
 
     async def everyone(self) -> dict[str, NodeReport | str]:
@@ -180,9 +191,7 @@ class Operator:
             if isinstance(report, str):
                 return report
             try:
-                async with OperatorConnection.dial(
-                    self.cluster, self.known[name], self.tls, self.secrets
-                ) as line:
+                async with self._dial(self.known[name]) as line:
                     return _report(await line.ask(TakeDigest()))
             except IncumbentError as error:
                 return str(error)
@@ -236,7 +245,7 @@ class Operator:
 
     async def _try_leader(self, verb: Verb) -> OperatorAnswer:
         address = await self._leader_address()
-        async with OperatorConnection.dial(self.cluster, address, self.tls, self.secrets) as line:
+        async with self._dial(address) as line:
             if isinstance(verb, ChangeMembers):
                 return await self._ask_for_change(line, verb)
             return await line.ask(verb)
@@ -269,9 +278,7 @@ class Operator:
 
     async def members(self) -> NodeReport:
         """The present members, as the leader reports them."""
-        async with OperatorConnection.dial(
-            self.cluster, await self._patient_leader(), self.tls, self.secrets
-        ) as line:
+        async with self._dial(await self._patient_leader()) as line:
             members: NodeReport = (await line.inspect())["members"]
         return members
 
@@ -290,10 +297,7 @@ class Operator:
         """Form a cluster of these nodes. Each must run with an empty disk and have the given name."""
         async with AsyncExitStack() as stack:
             lines = {
-                name: await stack.enter_async_context(
-                    OperatorConnection.dial(self.cluster, address, self.tls, self.secrets)
-                )
-                for name, address in nodes.items()
+                name: await stack.enter_async_context(self._dial(address)) for name, address in nodes.items()
             }
             ids: dict[str, NodeId] = {}
             for name, line in lines.items():
@@ -410,9 +414,7 @@ class Operator:
 
     async def fetch_state(self) -> tuple[NodeReport, bytes]:
         """A snapshot of all acknowledged changes: its description, and the machine's state."""
-        async with OperatorConnection.dial(
-            self.cluster, await self._patient_leader(), self.tls, self.secrets
-        ) as line:
+        async with self._dial(await self._patient_leader()) as line:
             taken = _report(await line.ask(TakeSnapshot()))
             state = bytearray()
             while len(state) < taken["bytes"]:

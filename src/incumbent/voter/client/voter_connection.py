@@ -104,6 +104,8 @@ class VoterConnection:
         on_led: Callable[[LeaderAnnounced], None] | None = None,
         tls: Tls | None = None,
         secrets: Sequence[str] = (),
+        *,
+        insecure: bool = False,
     ) -> VoterConnection:
         """Connect and exchange hellos. `on_hello` is called with each hello of the voter, `on_led` with each new leader.
 
@@ -111,7 +113,7 @@ class VoterConnection:
         """
         caller = cls(cluster, address, limits, on_hello, on_led, secrets)
         try:
-            await caller._greeting.reach(caller._connection, tls, limits.connect_timeout_s)
+            await caller._greeting.reach(caller._connection, tls, limits.connect_timeout_s, insecure=insecure)
         except BaseException:
             caller.abort()
             raise

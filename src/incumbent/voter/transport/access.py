@@ -1,7 +1,7 @@
 """Decides which client may use which election, and which may operate the cluster. `calls` and `transport` ask it.
 
-Without rules every client that connects may do everything. With rules, a client may use an election (read, watch, campaign, write its
-cells) when no rule covers it, or when a rule that does admits the client: by a name in its certificate, or by a secret that it sent. A
+Without rules every client that connects may do everything. Once any election has a rule, a client may only use an election (read,
+watch, campaign, write its cells) if a rule that covers it admits the client: by a name in its certificate, or by a secret that it sent. A
 rule for `billing` also covers the lock, the schedule, the semaphore and the membership of that name. Operators need a rule of their
 own as soon as there is any rule. Nodes of the cluster, known by their certificates, may do everything: each stores all elections.
 
@@ -39,7 +39,7 @@ from incumbent.kv.api import (
     ReportDigest,
     Txn,
 )
-from incumbent.net.address import is_loopback
+from incumbent.net.address import Address, is_loopback
 from incumbent.net.tls import DOMAIN
 from incumbent.system.textfile import read_text
 from incumbent.text import get_logger
@@ -93,6 +93,7 @@ class AccessRules:
     def __init__(self, cluster: str, rules: Sequence[AccessRule]) -> None:
         self._rules = tuple(rules)
         self._operators = [rule for rule in rules if rule.election is None]
+        self._are_elections_open = are_elections_open(rules)
         self._nodes = f".{cluster}.{DOMAIN}".lower()
 
     def identify(self, sender: ClientIdentity, origin: OriginalClient | None) -> ClientIdentity:
@@ -123,16 +124,20 @@ class AccessRules:
         election = _election_of(key, end)
         if election is None:
             return False  # keys of several elections at once
-        rules = rules_for(election, self._rules)
-        return not rules or _admits(rules, who)
+        return self._are_elections_open or _admits(rules_for(election, self._rules), who)
 
     def _is_node(self, who: ClientIdentity) -> bool:
         # A certificate for `*.orders.incumbent` is not a node's: nodes do not accept it from each other, either.
         return any(name.endswith(self._nodes) and "*" not in name for name in who.names)
 
 
+def are_elections_open(rules: Iterable[AccessRule]) -> bool:
+    """Whether every client may use every election. Otherwise those without a rule are denied, so that a misspelt rule opens nothing."""
+    return all(rule.election is None for rule in rules)
+
+
 def rules_for(election: str, rules: Iterable[AccessRule]) -> list[AccessRule]:
-    """The rules that decide who may use this election; empty: every client may. Rules for the name itself prevail. With rules for
+    """The rules that decide who may use this election. Rules for the name itself prevail. With rules for
     `billing` and for `lock/*`, the latter alone decide over `lock/billing`."""
     by_name = [rule for rule in rules if rule.election is not None]
     for name in _names_covering(election):
@@ -203,15 +208,15 @@ def read_secret(file: str | Path) -> str:
     return secret
 
 
-def warn_of_open_secret(hosts: Iterable[str], fix: str) -> None:
-    """Warn that a secret is sent to these hosts without TLS, and that no setting allows it."""
-    beyond = sorted({host for host in hosts if not is_loopback(host)})
+def check_secret_stays_here(addresses: Iterable[Address]) -> None:
+    """Call before a secret is sent without TLS, unless the user has allowed that. Raises InvalidInput."""
+    beyond = sorted({host for host, _ in addresses if not is_loopback(host)})
     if beyond:
-        logger.warning(
-            "the secret in secret_file is sent to %s without TLS, so it can be intercepted; set tls_certificate, tls_key and "
-            "tls_ca, or accept the risk with %s",
-            ", ".join(beyond),
-            fix,
+        raise InvalidInput(
+            "secret_file",
+            f"would be sent to {', '.join(beyond)} without TLS",
+            "set tls_certificate, tls_key and tls_ca; if you trust every host on the network, add insecure=1 to the "
+            "URL, or pass --insecure",
         )
 
 

@@ -9,6 +9,7 @@ from incumbent.errors import EngineUnavailable, IncumbentError
 from incumbent.net.address import Address
 from incumbent.net.tls import Tls, dial
 from incumbent.system.response_timeout import ResponseTimeout
+from incumbent.voter.transport.access import check_secret_stays_here
 from incumbent.voter.transport.certificates import examine_voter
 from incumbent.voter.transport.connection import FrameConnection, ended_early
 from incumbent.voter.transport.formation import client_hello
@@ -25,9 +26,13 @@ class VoterGreeting:
         self._at = "{}:{}".format(*address)
         self._secrets = tuple(secrets)
 
-    async def reach(self, connection: FrameConnection, tls: Tls | None, timeout_s: float) -> None:
+    async def reach(
+        self, connection: FrameConnection, tls: Tls | None, timeout_s: float, *, insecure: bool
+    ) -> None:
         """Connect, and wait until the voter was accepted. Raises EngineUnavailable if it does not answer in time, or the error that its
-        refusal stands for."""
+        refusal stands for. Raises InvalidInput if the secrets would leave this host without TLS, unless `insecure` allows that."""
+        if self._secrets and tls is None and not insecure:
+            check_secret_stays_here([self._address])
         try:
             async with ResponseTimeout(timeout_s):
                 await dial(lambda: connection, self._address, tls)
