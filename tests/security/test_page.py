@@ -67,4 +67,4 @@ def test_the_rules_on_the_page_are_taken(tmp_path: Path, capsys: pytest.CaptureF
     names = ["orders/eu", "billing", "lock/billing", "other"]
     asked = [word for name in names for word in ("--election", name)]
     assert main(["cluster", "rules", str(tmp_path / "node.toml"), *asked, "--json"]) == 0
-    assert json.loads(capsys.readouterr().out)["open"] == ["other"]
+    assert json.loads(capsys.readouterr().out)["denied"] == ["other"]
