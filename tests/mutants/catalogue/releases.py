@@ -166,7 +166,7 @@ RELEASES = (
         "hosts/frames",
         "return at > 0 and code[at] == WITH",
         "return True",
-        f"{GENERATORS}test_inspecting_a_hold_does_not_release_its_lock",
+        f"{GENERATORS}test_a_block_that_compiled_code_has_entered_is_not_shared_with_its_caller",
     ),
     mutant(
         "a block keeps its failed task alive",
