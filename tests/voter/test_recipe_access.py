@@ -120,9 +120,8 @@ async def test_a_client_that_the_rule_omits_can_use_nothing_that_a_recipe_stores
             await app.engine.roster(group)
             with pytest.raises(NotAllowed):
                 await guest.engine.roster(group)
-            name = f"semaphore/{NAME}" if group.startswith("semaphore/") else group
             for verb in ("status", "why"):  # they read related groups too
-                await command(verb, f"{url}?secret_file={tmp_path}/app", name, code=None)
+                await command(verb, f"{url}?secret_file={tmp_path}/app", group, code=None)
         for words in (["list"], ["prune", "--older-than", 0]):
             await command(*words, f"{url}?secret_file={tmp_path}/app", code=None)
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from incumbent.engines.api import Engine
+from incumbent.errors import NotAllowed
 from incumbent.leadership.pruning import SLOTS_CELL, SLOTS_DIGITS_MAX
 from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_duration
 from incumbent.leadership.reports.listing import answered, read_summary
@@ -61,7 +62,10 @@ async def read_size(engine: Engine, name: str) -> int | None:
     """Return the number of slots, or None if `name` is not ``semaphore/NAME`` for an existing semaphore."""
     if not name.startswith("semaphore/"):
         return None
-    value = (await engine.read_cell(f"{name}/queue", SLOTS_CELL)).value or b""
+    try:
+        value = (await engine.read_cell(f"{name}/queue", SLOTS_CELL)).value or b""
+    except NotAllowed:  # `name` may be a slot or a queue, and no access rule covers a name below those
+        return None
     return int(value) if value.isdigit() and len(value) <= SLOTS_DIGITS_MAX else None
 
 
