@@ -3,17 +3,18 @@
 import os
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import pymysql
 import pytest
-import sqlalchemy
 
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, OutcomeUnknown, StaleToken
 from incumbent.fencing.mysql import Check, Fence
 from tests.examples import run
 from tests.fencing.suite import ELECTION, LockingSuite, Sink
-from tests.fencing.test_docs import SECTIONS, WRITE, refuses, run_section
+from tests.fencing.test_docs import WRITE, refuses, run_section
 from tests.servers.mysql import (
     CONNECTOR,
     DATABASE,
@@ -101,6 +102,55 @@ def test_an_old_snapshot_does_not_let_a_stale_write_through(sink, level):
     fence.prime(8)
     with pytest.raises(StaleToken):
         fence.check(cursor, 5)
+
+
+@pytest.mark.parametrize("has_row", [False, True])
+def test_a_check_is_rejected_if_its_snapshot_lacks_a_fenced_write(sink, has_row):
+    """P33."""
+    fence, cursor = sink.fence(), sink.connect().cursor()
+    if has_row:
+        fence.prime(5)
+    cursor.execute("select * from runs")
+    sink.write(fence, 5, "missed")
+    with pytest.raises(EngineUnavailable, match="check before the first query"):
+        fence.check(cursor, 8)
+    cursor.connection.rollback()
+    fence.check(cursor, 8)
+    assert cursor.execute("select * from runs") == 1
+
+
+@pytest.mark.parametrize("level", LEVELS)
+def test_a_check_after_a_read_passes_if_it_has_missed_nothing(sink, level):
+    fence, cursor = sink.fence(), sink.connect().cursor()
+    cursor.execute(f"set session transaction isolation level {level}")
+    for token in (5, 6):
+        cursor.execute("select * from runs")
+        sink.fence("other").prime(token)
+        fence.check(cursor, token)
+        fence.check(cursor, token)
+        cursor.connection.commit()
+    assert (fence.highest(), fence.refused()) == (6, 0)
+
+
+def test_a_check_that_waited_for_the_previous_holder_sees_its_write(sink):
+    fence, cursor = sink.fence(), sink.connect().cursor()
+    fence.prime(5)
+    waiting = "select 1 from information_schema.processlist where info like 'insert into `incumbent_fence`%'"
+    with ThreadPoolExecutor(1) as thread:
+        with fence.write(5) as block:
+            sink.put(block, "previous")
+            checked = thread.submit(Check(ELECTION).run, cursor, 8)
+            while not (sink.server.ask(waiting) or checked.done()):
+                time.sleep(0.01)
+        checked.result()
+    assert cursor.execute("select * from runs") == 1
+
+
+def test_the_first_checks_of_two_names_do_not_wait_for_each_other(sink):
+    for name in ("a", "b"):
+        cursor = sink.connect(init_command="set innodb_lock_wait_timeout = 1").cursor()
+        Check(name).run(cursor, 5)
+        assert Check(name).state(cursor)[0] == 5
 
 
 @pytest.mark.long
@@ -220,16 +270,11 @@ def test_a_missing_table_is_named(sink):
 async def test_the_examples_in_the_manual(sink):
     host, port = sink.server.addresses[PRIMARY]
     login = ('host="db.internal"', f"host={host!r}, port={port}")
-    engine = sqlalchemy.create_engine(sink.server.url().replace("mysql", "mysql+pymysql", 1))
-    try:
-        names = await run_section("MySQL and MariaDB", login, password=PASSWORD, engine=engine)
-        await run(WRITE, **names)
-        await run(SECTIONS["In your own transaction"][1], **names)
-    finally:
-        engine.dispose()
+    names = await run_section("MySQL and MariaDB", login, password=PASSWORD)
+    await run(WRITE, **names)
     with closing(names["fence"]):
         refuses(names["fence"])
-    assert sink.notes() == ["1.5", "1.5"]
+    assert sink.notes() == ["1.5"]
 
 
 DRIVER = """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from typing import Any
 
 import psycopg
@@ -527,14 +527,26 @@ def test_a_write_in_a_pipeline_waits_for_its_commit(server, connect, fence, auto
             cursor.execute("insert into runs (note) values ('twice'), ('twice')")
 
 
-def test_a_check_outside_a_transaction_warns_at_the_callers_line(connect, fence):
-    cursor = connect(autocommit=True).cursor()
+class Opaque:
+    """A cursor that doesn't show its connection, like that of an unknown driver."""
+
+    def __init__(self, cursor):
+        self.execute = cursor.execute
+        self.fetchall = cursor.fetchall
+
+
+@pytest.mark.parametrize("kind", ["plain", "opaque", "pipelined"])
+def test_a_check_outside_a_transaction_is_rejected(connect, fence, kind):
+    """P33."""
+    connection = connect(autocommit=True)
+    cursor = Opaque(connection.cursor()) if kind == "opaque" else connection.cursor()
     for check in (fence.check, Check("scheduler", paramstyle="format").run):
-        with pytest.warns(RuntimeWarning, match="outside a transaction.*begin one") as caught:
+        with connection.pipeline() if kind == "pipelined" else nullcontext():
+            with pytest.raises(InvalidInput, match="not in a transaction.*begin one"):
+                check(cursor, 5)
+            connection.execute("begin")
             check(cursor, 5)
-        assert [each.filename for each in caught] == [__file__]
-        with cursor.connection.transaction():
-            check(cursor, 5)
+            connection.execute("commit")
 
 
 def test_a_pool_that_loses_prepared_statements_is_told_by_its_name(server: Postgres, fence: Fence) -> None:

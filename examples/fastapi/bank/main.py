@@ -25,12 +25,8 @@ async def deposit(number: int, amount: int):
     term = held_term()
     check = Check(term.election, paramstyle="pyformat")
     async with await psycopg.AsyncConnection.connect(DATABASE_URL) as db:  # commits at the end
-        # Otherwise a lost host would keep the fence's row locked.
-        await db.execute("set local idle_in_transaction_session_timeout = '20s'")
-        cursor = await db.execute(check.text, check.parameters(term.token))
-        check.read(await cursor.fetchone(), term.token)
-
-        await cursor.execute("select balance from account where number = %s", [number])
+        await check.run_async(db, term.token)
+        cursor = await db.execute("select balance from account where number = %s", [number])
         balance = (await cursor.fetchone())[0] + amount
         await cursor.execute("update account set balance = %s where number = %s", [balance, number])
     return {"balance": balance}

@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 IDLE: Final = 0
 INSIDE: Final = frozenset({1, 2, 3})
 """libpq's PGTransactionStatusType: PQTRANS_IDLE; and ACTIVE, INTRANS, INERROR."""
+
+
+class SqlCursor(Protocol):
+    """The part of a PEP 249 cursor that the check uses."""
+
+    def execute(self, statement: Any, parameters: Any = ..., /) -> Any: ...
+
+    def fetchall(self) -> list[Any]: ...
 
 
 def connection_of(cursor: Any) -> Any:
@@ -53,11 +61,34 @@ def is_in_transaction(connection: Any) -> bool | None:
         return None if is_pipelined(connection) else False
     if status in INSIDE:
         return True
+    if hasattr(connection, "is_in_transaction"):  # asyncpg
+        return bool(connection.is_in_transaction())
     for name in ("in_transaction", "_in_transaction"):  # sqlite3, pg8000
         value = getattr(connection, name, None)
         if isinstance(value, bool):
             return value
     return None
+
+
+def is_sqlite(connection: Any) -> bool:
+    """Whether the connection is one of sqlite3, or of a driver with its interface."""
+    return hasattr(connection.__class__, "total_changes")
+
+
+def sqlstate(error: BaseException) -> str | None:
+    """Return the SQLSTATE from an error of a PostgreSQL driver, or from one that wraps it, as Django's do."""
+    state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+    if state is None and error.args and isinstance(error.args[0], dict):  # pg8000
+        state = error.args[0].get("C")
+    if state is None and error.__cause__ is not None:
+        return sqlstate(error.__cause__)
+    return state
+
+
+def mysql_code(error: BaseException) -> object:
+    """Return the server's error number, from where drivers, Django and SQLAlchemy keep it."""
+    error = getattr(error, "orig", error)
+    return getattr(error, "errno", None) or (error.args[0] if error.args else None)
 
 
 def was_closed(connection: Any) -> bool:

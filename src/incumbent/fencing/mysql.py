@@ -8,17 +8,18 @@ is stored in the protected database, in an InnoDB table.
 
 from __future__ import annotations
 
-import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed, OutcomeUnknown
-from incumbent.fencing.drivers import was_closed
+from incumbent.errors import EngineUnavailable, IncumbentError, NotAllowed, OutcomeUnknown
+from incumbent.fencing.drivers import SqlCursor, mysql_code, was_closed
+from incumbent.fencing.held_row import reject_held
+from incumbent.fencing.limits import MAX_IDLE_S, mysql_limits
 from incumbent.fencing.refusals import OnRefused, Refusals
 from incumbent.fencing.rule import HOLDER_BYTES_MAX, KEY_BYTES_MAX, check_holder, check_token, key_of
 from incumbent.fencing.server import ServerFence
-from incumbent.fencing.sql import TABLE, SqlCursor, check_table, seen_in
+from incumbent.fencing.sql import TABLE, check_table, outside_transaction, seen_in
 from incumbent.fencing.turn import WAIT_S
 
 DENIED: Final = (1044, 1045, 1142, 1143)
@@ -38,6 +39,8 @@ class Check:
     """Builds the SQL that checks a token on MySQL, and interprets its result. It has no connection of its own.
 
     With a PEP 249 cursor, call `run`. Otherwise execute both `statements`, and pass the row of the second to `read`.
+    Neither limits idle time, because MySQL's setting would outlast the transaction. For SQLAlchemy, use
+    `incumbent.fencing.sqlalchemy`.
 
     Args:
         name: The election's name.
@@ -73,6 +76,7 @@ class Check:
         Raises:
             InvalidInput: The token or holder is invalid.
         """
+        reject_held(self.name)
         check_token(token)
         mine = _literal(check_holder(holder))
         accepted = f"token < {token}" + (
@@ -93,6 +97,8 @@ class Check:
     def read(self, row: Any, token: int, holder: str = "") -> None:
         """Check the row that the second statement returned.
 
+        Unlike `run`, this can't tell whether there is a transaction, or whether it has an old snapshot.
+
         Raises:
             StaleToken: The fence has seen a newer leader. Roll back, so that nothing is written.
         """
@@ -101,31 +107,44 @@ class Check:
     def run(self, cursor: SqlCursor, token: int, holder: str = "") -> None:
         """Check the token in the cursor's current transaction.
 
-        Call this before you read or write, and roll back if it raises. Driver errors propagate.
+        Call this before you read or write, and roll back if it raises. Driver errors propagate. At REPEATABLE
+        READ, the check fixes the transaction's snapshot, as any query does.
 
         Raises:
             StaleToken: The fence has seen a newer leader.
             InvalidInput: The token or holder is invalid, or there is no transaction.
+            EngineUnavailable: An earlier query has fixed a snapshot that lacks another fenced transaction.
         """
-        values = self.ask(cursor, token, holder)
+        statements = self.statements(token, holder)
+        is_current = self._has_current_snapshot(cursor)
+        values = _row_of(cursor, statements)
         self._reject_stale(values, token, holder)
         *_, autocommit = values
-        if autocommit:  # then only BEGIN starts a transaction, and without one, a savepoint doesn't last
-            cursor.execute("savepoint incumbent_check")
-            try:
-                cursor.execute("release savepoint incumbent_check")
-            except Exception as error:
-                if _code(error) != NO_SAVEPOINT:
-                    raise
-                raise InvalidInput(
-                    "cursor", "is not in a transaction, so the check would protect nothing", "begin one first"
-                ) from error
+        if autocommit:
+            _require_transaction(cursor)
+        if not is_current:
+            raise EngineUnavailable(
+                f"{self.name}: this transaction read before its check, so it doesn't see the writes of a "
+                "transaction that was committed in between; roll back, and check before the first query"
+            )
+
+    def _has_current_snapshot(self, cursor: SqlCursor) -> bool:
+        """Lock the fence's row, and compare it with its version in the snapshot. Every check changes the row."""
+        # This leaves an existing row unchanged, since a transaction always sees its own changes. FOR UPDATE would lock
+        # the gap of a missing row, and the first checks of two names would deadlock.
+        cursor.execute(
+            f"insert into {self._table} (name, token, holder, refused, checks) values ({self._key}, 0, X'', 0, 0) "
+            "on duplicate key update checks = checks"
+        )
+        select = f"select checks from {self._table} where name = {self._key}"
+        cursor.execute(f"{select} for update")
+        latest = list(cursor.fetchall())
+        cursor.execute(select)
+        return list(cursor.fetchall()) == latest
 
     def ask(self, cursor: SqlCursor, token: int, holder: str = "") -> tuple[int, str, int, int]:
         """Execute the check and return its row, so that the caller can commit the count of a refusal."""
-        for statement in self.statements(token, holder):
-            cursor.execute(statement)
-        return _values(cursor.fetchall()[0])
+        return _row_of(cursor, self.statements(token, holder))
 
     def state(self, cursor: SqlCursor) -> tuple[int, str, int, int] | None:
         """Return the fence's row, or None."""
@@ -154,7 +173,8 @@ class Fence(ServerFence):
         wait_s: How long a write waits for another writer's transaction, or for any other lock in its
             block. The server rounds it up to whole seconds. The default is 5 seconds.
         max_idle_s: The longest pause between the statements of a `write` block. The server then
-            disconnects the writer, so that a lost host can't block its successor. The default is no limit.
+            disconnects the writer, so that a paused or lost one can't block its successor. The default is
+            20 seconds, and None sets no limit.
         on_refused: A function to call for each rejected write.
 
     Raises:
@@ -168,7 +188,7 @@ class Fence(ServerFence):
         *,
         table: str = TABLE,
         wait_s: float = WAIT_S,
-        max_idle_s: float | None = None,
+        max_idle_s: float | None = MAX_IDLE_S,
         on_refused: OnRefused | None = None,
     ) -> None:
         super().__init__(
@@ -182,10 +202,12 @@ class Fence(ServerFence):
 
         Other writers wait for your transaction, up to their ``innodb_lock_wait_timeout``. Driver errors propagate.
         With MariaDB's ``innodb_snapshot_isolation``, a check after a read can fail with error 1020.
+        ``max_idle_s`` doesn't apply, because MySQL's setting would outlast your transaction.
 
         Raises:
             StaleToken: The fence has seen a newer leader.
             InvalidInput: An argument is invalid, or there is no transaction.
+            EngineUnavailable: An earlier query has fixed a snapshot that lacks another fenced transaction.
         """
         self._check.run(cursor, token, holder)
 
@@ -199,21 +221,13 @@ class Fence(ServerFence):
         try:
             self._execute("set transaction read write")  # BEGIN would silently commit an open transaction
         except self._error as error:
-            if _code(error) == IN_TRANSACTION:
+            if mysql_code(error) == IN_TRANSACTION:
                 raise self._in_transaction() from error
             raise
-        (row,) = self._execute(
-            "select @@autocommit + 0 as a, @@innodb_lock_wait_timeout as b, @@lock_wait_timeout as c, "
-            "@@wait_timeout as d"
-        )
-        *former, idle_s = map(int, row.values() if isinstance(row, Mapping) else row)
-        settings = "set autocommit = {:d}, innodb_lock_wait_timeout = {:d}, lock_wait_timeout = {:d}"
-        self._restore = settings.format(*former)
-        if self._max_idle_s is not None:
-            settings += f", wait_timeout = {math.ceil(self._max_idle_s)}"
-            self._restore += f", wait_timeout = {idle_s}"
         # After a deadlock, the server rolls back. With autocommit, the rest of the block would be committed unfenced.
-        self._execute(settings.format(0, *[math.ceil(self._wait_s)] * 2))
+        settings = {"autocommit": 0} | mysql_limits(self._max_idle_s, self._wait_s)
+        self._restore = statement_to_restore(settings, self._execute)
+        self._execute(statement_to_set(settings))
         self._execute("savepoint incumbent_fence")
         return self._connection.cursor()
 
@@ -227,7 +241,7 @@ class Fence(ServerFence):
         try:
             self._execute("release savepoint incumbent_fence")
         except self._error as error:
-            if _code(error) == NO_SAVEPOINT:
+            if mysql_code(error) == NO_SAVEPOINT:
                 raise self._ended_early(_ENDINGS) from error
             raise EngineUnavailable(
                 f"{self.name}: the transaction was lost before the commit: {error}"
@@ -237,7 +251,7 @@ class Fence(ServerFence):
         try:
             self._end("commit")
         except self._error as error:
-            if _code(error) in ROLLED_BACK:
+            if mysql_code(error) in ROLLED_BACK:
                 raise EngineUnavailable(f"{self.name}: the transaction was rolled back: {error}") from error
             raise OutcomeUnknown(f"{self.name}: the commit was sent, but not confirmed: {error}") from error
 
@@ -261,24 +275,52 @@ class Fence(ServerFence):
         self._source.close()
 
     def _is_read_only(self, error: Exception) -> bool:
-        return _code(error) in READ_ONLY
+        return mysql_code(error) in READ_ONLY
 
     def _unavailable(self, error: Exception) -> IncumbentError:
-        if _code(error) in DENIED:
+        if mysql_code(error) in DENIED:
             return NotAllowed(
                 f"{self.name}: {error}; the fence needs SELECT, INSERT and UPDATE on {self._table}"
             )
         return super()._unavailable(error)
 
     def _untouched(self, error: Exception) -> IncumbentError:
-        if _code(error) == NO_TABLE:
+        if mysql_code(error) == NO_TABLE:
             return self._no_table()
-        if _code(error) == LOCK_TIMEOUT:
+        if mysql_code(error) == LOCK_TIMEOUT:
             return EngineUnavailable(
                 f"{self.name}: another writer did not end its transaction in {self._wait_s} s; is that process paused? "
                 "information_schema.innodb_trx shows it, and max_idle_s= limits that time"
             )
         return self._unavailable(error)
+
+
+def statement_to_set(settings: Mapping[str, int]) -> str:
+    return "set " + ", ".join(f"{name} = {value:d}" for name, value in settings.items())
+
+
+def statement_to_restore(settings: Mapping[str, int], query: Callable[[str], Any]) -> str:
+    """Return the statement that gives these variables their current values. `query` returns a statement's rows."""
+    (row,) = query("select " + ", ".join(f"@@{name} + 0 as {name}" for name in settings))
+    values = row.values() if isinstance(row, Mapping) else row
+    return statement_to_set(dict(zip(settings, map(int, values), strict=True)))
+
+
+def _row_of(cursor: SqlCursor, statements: tuple[str, str]) -> tuple[int, str, int, int]:
+    for statement in statements:
+        cursor.execute(statement)
+    return _values(cursor.fetchall()[0])
+
+
+def _require_transaction(cursor: SqlCursor) -> None:
+    """With autocommit, only BEGIN starts a transaction, and without one, a savepoint doesn't last."""
+    cursor.execute("savepoint incumbent_check")
+    try:
+        cursor.execute("release savepoint incumbent_check")
+    except Exception as error:
+        if mysql_code(error) != NO_SAVEPOINT:
+            raise
+        raise outside_transaction("cursor") from error
 
 
 def _literal(text: str) -> str:
@@ -290,8 +332,3 @@ def _values(row: Any) -> tuple[int, str, int, int]:
     token, holder, refused, autocommit = (row[name] for name in _COLUMNS) if isinstance(row, Mapping) else row
     digits = holder if isinstance(holder, str) else bytes(holder).decode()
     return int(token), bytes.fromhex(digits).decode(), int(refused), int(autocommit)
-
-
-def _code(error: Exception) -> object:
-    """The server's error number, where drivers and Django keep it."""
-    return getattr(error, "errno", None) or (error.args[0] if error.args else None)

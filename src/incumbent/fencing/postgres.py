@@ -6,7 +6,6 @@ database, so it is as durable as the data, shared by all clients, and included i
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from contextlib import closing
 from typing import Any, Final
@@ -14,15 +13,18 @@ from typing import Any, Final
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown
 from incumbent.fencing.drivers import (
     INSIDE,
+    SqlCursor,
     is_in_transaction,
     is_pipelined,
     libpq_status,
+    sqlstate,
     unwrapped,
     was_closed,
 )
+from incumbent.fencing.limits import MAX_IDLE_S, PostgresLimits
 from incumbent.fencing.refusals import OnRefused
 from incumbent.fencing.server import ServerFence
-from incumbent.fencing.sql import TABLE, Check, ParamStyle, SqlCursor, warn_outside_transaction
+from incumbent.fencing.sql import TABLE, Check, ParamStyle
 from incumbent.fencing.turn import WAIT_S
 
 UNDEFINED_TABLE: Final = "42P01"
@@ -37,10 +39,6 @@ INTEGRITY: Final = "23"
 """The class (the first two characters) of a violated constraint."""
 ROLLED_BACK: Final = frozenset({"40000", "40001", "40002", "40P01", "25P03"})
 """A commit that fails with one of these wrote nothing: a conflict, a deadlock, or the limit for an idle transaction."""
-KEEPALIVE: Final = {"tcp_keepalives_idle": 30, "tcp_keepalives_interval": 10, "tcp_keepalives_count": 3}
-"""The server drops a lost host after a minute. The kernel of a slow writer still responds to these probes."""
-IDLE_LIMITS: Final = ("idle_in_transaction_session_timeout", "tcp_user_timeout")
-"""These also disconnect a writer that is only slow to send its next statement, or to read a large result."""
 _ENDINGS: Final = "a commit or a rollback"
 
 
@@ -62,7 +60,8 @@ class Fence(ServerFence):
         wait_s: How long a write waits for another writer's transaction, or for any other lock in its block.
             The default is 5 seconds.
         max_idle_s: The longest pause between the statements of a fenced transaction. The server then
-            disconnects the writer, so that a lost host can't block its successor. The default is no limit.
+            disconnects the writer, so that a paused or lost one can't block its successor. The default is
+            20 seconds, and None sets no limit.
         on_refused: A function to call for each rejected write.
 
     Raises:
@@ -77,13 +76,13 @@ class Fence(ServerFence):
         paramstyle: ParamStyle = "format",
         table: str = TABLE,
         wait_s: float = WAIT_S,
-        max_idle_s: float | None = None,
+        max_idle_s: float | None = MAX_IDLE_S,
         on_refused: OnRefused | None = None,
     ) -> None:
         check = Check(name, paramstyle=paramstyle, table=table, on_refused=on_refused)
         super().__init__(check, connection, table, wait_s, max_idle_s)
         self._statements = check
-        self._has_set_config: bool | None = None
+        self._limits = PostgresLimits()
         self._transaction_id: int | None = None  # of the current transaction, once it has the check
 
     def create_table(self) -> None:
@@ -91,7 +90,7 @@ class Fence(ServerFence):
         try:
             super().create_table()
         except EngineUnavailable as error:
-            if _state(error) not in DUPLICATES:
+            if sqlstate(error) not in DUPLICATES:
                 raise
 
     def check(self, cursor: SqlCursor, token: int, holder: str = "") -> None:
@@ -103,31 +102,17 @@ class Fence(ServerFence):
         rollback also undoes the database's count of rejected writes, but `refusals` keeps its own.
 
         Driver errors propagate. In particular, you get a serialization failure (40001) if your transaction's
-        snapshot is older than a newer leader's write. Outside a transaction, this emits a `RuntimeWarning`.
+        snapshot is older than a newer leader's write.
 
         Raises:
             StaleToken: The fence has seen a newer leader.
-            InvalidInput: An argument is invalid.
+            InvalidInput: An argument is invalid, or there is no transaction.
         """
-        self._set_limits(cursor)
-        self._statements.read(self._statements.ask(cursor, token, holder), token, holder)
-        warn_outside_transaction(cursor)
-
-    def _set_limits(self, cursor: SqlCursor, **timeouts_ms: int) -> None:
-        if self._max_idle_s is not None:
-            timeouts_ms |= dict.fromkeys(IDLE_LIMITS, math.ceil(self._max_idle_s * 1000))
-        if self._has_set_config is None:
-            cursor.execute("select 1 where has_function_privilege('set_config(text,text,bool)', 'execute')")
-            self._has_set_config = bool(cursor.fetchall())
-        if self._has_set_config:
-            cursor.execute(_limits(timeouts_ms))
-            cursor.fetchall()  # in a pipeline, psycopg 3.1 would return this row as the check's
-        else:
-            for name, ms in timeouts_ms.items():
-                cursor.execute(f"set local {name} = {ms}")
+        self._limits.apply(cursor, self._max_idle_s)
+        self._statements.verify(cursor, token, holder)
 
     def _untouched(self, error: Exception) -> EngineUnavailable | InvalidInput:
-        state = _state(error)
+        state = sqlstate(error)
         if state == UNDEFINED_TABLE:
             return self._no_table()
         if state == LOCK_NOT_AVAILABLE:
@@ -141,7 +126,7 @@ class Fence(ServerFence):
         return EngineUnavailable(f"{self.name}: the database is not available: {_said(error)}")
 
     def _is_read_only(self, error: Exception) -> bool:
-        return _state(error) == READ_ONLY
+        return sqlstate(error) == READ_ONLY
 
     def _start_on_server(self) -> Any:
         self._transaction_id = None
@@ -151,7 +136,7 @@ class Fence(ServerFence):
             if self._autocommit:
                 cursor.execute("begin")
             # Without autocommit, the driver sends BEGIN before this statement.
-            self._set_limits(cursor, lock_timeout=max(1, round(self._wait_s * 1000)))
+            self._limits.apply(cursor, self._max_idle_s, self._wait_s)
         return self._connection.cursor()
 
     def _has_callers_transaction(self) -> bool:
@@ -181,7 +166,7 @@ class Fence(ServerFence):
         try:
             current_id = self._current_id()
         except self._error as error:
-            if _state(error) != IN_FAILED_TRANSACTION:
+            if sqlstate(error) != IN_FAILED_TRANSACTION:
                 raise EngineUnavailable(
                     f"{self.name}: the connection was lost before the commit: {_said(error)}"
                 ) from error
@@ -198,7 +183,7 @@ class Fence(ServerFence):
         try:
             self._end("commit")
         except self._error as error:
-            state = _state(error)
+            state = sqlstate(error)
             if state in ROLLED_BACK:
                 raise EngineUnavailable(f"{self.name}: the transaction was rolled back: {error}") from error
             if state and (state.startswith(INTEGRITY) or self._outcome() == "aborted"):
@@ -248,31 +233,10 @@ def _last_column(row: Any) -> Any:
     return values[-1]
 
 
-def _limits(timeouts_ms: dict[str, int]) -> str:
-    """The statement that limits how long a lost writer keeps the fence's row. Stricter keepalive settings stay."""
-    calls = [
-        f"case when current_setting('{name}', true)::int > {most} "
-        f"then set_config('{name}', '{most}', true) end as {name}"
-        for name, most in KEEPALIVE.items()
-    ]
-    calls += [f"set_config('{name}', '{ms}', true) as {name}" for name, ms in timeouts_ms.items()]
-    return f"select {', '.join(calls)}"
-
-
 def _said(error: Exception) -> str:
-    if _state(error) not in PREPARED:
+    if sqlstate(error) not in PREPARED:
         return str(error)
     return (
         f"{error}; transaction pooling loses prepared statements: connect with prepare_threshold=None, or "
         "use PgBouncer 1.22 or newer"
     )
-
-
-def _state(error: BaseException) -> str | None:
-    """Return the SQLSTATE from an error of psycopg, psycopg2 or pg8000, or from one that wraps it, as Django's do."""
-    state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
-    if state is None and error.args and isinstance(error.args[0], dict):
-        state = error.args[0].get("C")
-    if state is None and error.__cause__ is not None:
-        return _state(error.__cause__)
-    return state

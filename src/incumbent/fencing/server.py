@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from contextlib import suppress
-from typing import Any, Final
+from copy import copy
+from typing import Any, Final, Self
 
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, OutcomeUnknown
+from incumbent.fencing.limits import check_max_idle
 from incumbent.fencing.sqlfence import SqlFence, TokenCheck
-from incumbent.fencing.turn import WAIT_MAX_S, check_wait
+from incumbent.fencing.turn import check_wait
 
 
 class ServerFence(SqlFence[Any]):
@@ -17,12 +19,8 @@ class ServerFence(SqlFence[Any]):
     def __init__(
         self, check: TokenCheck, connection: Any, table: str, wait_s: float, max_idle_s: float | None
     ) -> None:
-        if max_idle_s is not None and not 0.0 < max_idle_s <= WAIT_MAX_S:
-            raise InvalidInput(
-                "max_idle_s", f"is {max_idle_s!r}", f"use more than 0 and at most {WAIT_MAX_S} seconds"
-            )
         super().__init__(check, connection, check_wait(wait_s))
-        self._max_idle_s = max_idle_s
+        self._max_idle_s = check_max_idle(max_idle_s)
         self.schema: Final = check.schema
         self._table = table
         self._error = _error_class(connection)
@@ -36,6 +34,12 @@ class ServerFence(SqlFence[Any]):
                 raise
             except self._error as error:
                 raise self._cannot_create(error) from error
+
+    def without_idle_limit(self) -> Self:
+        """Return this fence, with the same connection, for blocks whose writes a disconnect wouldn't undo."""
+        unlimited = copy(self)
+        unlimited._max_idle_s = None  # noqa: SLF001
+        return unlimited
 
     def _create(self, cursor: Any) -> None:
         try:
@@ -66,11 +70,8 @@ class ServerFence(SqlFence[Any]):
     def _run_check(self, cursor: Any, token: int, holder: str) -> Any:
         return self._check.ask(cursor, token, holder)
 
-    def _open(self) -> None:
-        super()._open()
-        self._error = _error_class(self._connection)
-
     def _start(self) -> Any:
+        self._error = _error_class(self._connection)
         try:
             return self._start_on_server()
         except InvalidInput:

@@ -8,16 +8,27 @@ It works on PostgreSQL, and on SQLite 3.35 or newer.
 from __future__ import annotations
 
 import re
-import warnings
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, Literal, Protocol
+from typing import Any, Final, Literal
 
 from incumbent.errors import InvalidInput, invariant
-from incumbent.fencing.drivers import connection_of, is_in_transaction
+from incumbent.fencing.drivers import (
+    INSIDE,
+    SqlCursor,
+    connection_of,
+    is_in_transaction,
+    is_pipelined,
+    is_sqlite,
+    libpq_status,
+    sqlstate,
+)
+from incumbent.fencing.held_row import reject_held
+from incumbent.fencing.limits import MAX_IDLE_S, PostgresLimits, check_max_idle, set_locals
 from incumbent.fencing.refusals import OnRefused, Refusals
 from incumbent.fencing.rule import HighestToken, check_holder, check_token, key_of
 
 TABLE: Final = "incumbent_fence"
+NO_TRANSACTION: Final = "25P01"
 _IDENTIFIER: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Za-z0-9_]{0,62})?", re.ASCII)
 
 ParamStyle = Literal["named", "pyformat", "format", "qmark", "dollar"]
@@ -31,27 +42,22 @@ _PLACES: Final[Mapping[ParamStyle, tuple[str, str, str]]] = {
     "dollar": ("$1", "$2", "$3"),
 }
 _BY_NAME: Final = frozenset({"named", "pyformat"})
-
-
-class SqlCursor(Protocol):
-    """The part of a PEP 249 cursor that the check uses."""
-
-    def execute(self, statement: Any, parameters: Any = ..., /) -> Any: ...
-
-    def fetchall(self) -> list[Any]: ...
+_OF_SQLITE: Final = frozenset({"named", "qmark"})
 
 
 class Check:
     """Builds the SQL that checks a token, and interprets its result. It has no connection of its own.
 
-    With a PEP 249 cursor, call `run`. With SQLAlchemy or asyncpg, execute `text` with ``parameters(token)``,
-    and pass the returned row to `read`.
+    Call `run` with a PEP 249 cursor, or `run_async` with an async connection. With any other driver, execute `text`
+    with ``parameters(token)``, and pass the returned row to `read`. For SQLAlchemy, use `incumbent.fencing.sqlalchemy`.
 
     Args:
         name: The election's name.
-        paramstyle: A PEP 249 parameter style. Use ``"named"`` for SQLAlchemy's ``text()``, and ``"dollar"``
+        paramstyle: A PEP 249 parameter style. Use ``"format"`` for psycopg and Django, and ``"dollar"``
             for asyncpg.
         table: The table that stores the tokens, optionally with a schema. The default is ``incumbent_fence``.
+        max_idle_s: On PostgreSQL, the longest pause between the statements that follow `run` or `run_async`.
+            The server then disconnects the writer. The default is 20 seconds, and None sets no limit.
         on_refused: A function to call for each rejected write.
 
     Attributes:
@@ -68,6 +74,7 @@ class Check:
         *,
         paramstyle: ParamStyle = "named",
         table: str = TABLE,
+        max_idle_s: float | None = MAX_IDLE_S,
         on_refused: OnRefused | None = None,
     ) -> None:
         if paramstyle not in _PLACES:
@@ -76,7 +83,10 @@ class Check:
         self.name = name
         self.refusals = Refusals(name, on_refused)
         self._key = key_of(name)
+        self._paramstyle = paramstyle
         self._by_name = paramstyle in _BY_NAME
+        self._max_idle_s = check_max_idle(max_idle_s)
+        self._limits = PostgresLimits()
         self.schema: Final = (
             f"create table if not exists {table} (name text primary key, token bigint not null, "
             "holder text not null, refused bigint not null)"
@@ -92,6 +102,7 @@ class Check:
         Raises:
             InvalidInput: The token or holder is invalid.
         """
+        reject_held(self.name)
         values = (self._key, check_token(token), check_holder(holder))
         return dict(zip(("name", "token", "holder"), values, strict=True)) if self._by_name else values
 
@@ -101,7 +112,9 @@ class Check:
         return {"name": self._key} if self._by_name else (self._key,)
 
     def read(self, row: Any, token: int, holder: str = "") -> None:
-        """Check the row that `text` returned. Unlike `run`, this can't tell whether there is a transaction.
+        """Check the row that `text` returned.
+
+        Unlike `run`, this can't tell whether there is a transaction, and sets no idle limit.
 
         Raises:
             StaleToken: The fence has seen a newer leader. Roll back, so that nothing is written.
@@ -113,15 +126,40 @@ class Check:
     def run(self, cursor: SqlCursor, token: int, holder: str = "") -> None:
         """Check the token in the cursor's current transaction.
 
-        Call this before you write, and roll back if it raises. Driver errors propagate. Outside a
-        transaction, the check protects nothing, and emits a `RuntimeWarning`.
+        Call this before you read or write, and roll back if it raises. Driver errors propagate.
 
         Raises:
             StaleToken: The fence has seen a newer leader.
-            InvalidInput: The token or holder is invalid.
+            InvalidInput: The token or holder is invalid, or there is no transaction.
         """
+        if self._is_on_postgres(cursor):
+            self._limits.apply(cursor, self._max_idle_s)
+        self.verify(cursor, token, holder)
+
+    async def run_async(self, connection: Any, token: int, holder: str = "") -> None:
+        """Like `run`, for a connection of asyncpg or an ``AsyncConnection`` of psycopg."""
+        parameters = self.parameters(token, holder)
+        for statement in set_locals(self._max_idle_s):
+            await connection.execute(statement)
+        if hasattr(connection, "fetchrow"):  # asyncpg
+            row = await connection.fetchrow(self.text, *parameters)
+        else:
+            cursor = await connection.execute(self.text, parameters)
+            row = await cursor.fetchone()
+        self.read(row, token, holder)
+        if not is_in_transaction(connection):
+            raise outside_transaction("connection")
+
+    def verify(self, cursor: SqlCursor, token: int, holder: str = "") -> None:
+        """Like `run`, for a caller that has set the limits."""
         self.read(self.ask(cursor, token, holder), token, holder)
-        warn_outside_transaction(cursor)
+        require_transaction(cursor)
+
+    def _is_on_postgres(self, cursor: SqlCursor) -> bool:
+        connection = connection_of(cursor)
+        if connection is None:  # a wrapper hides it
+            return self._paramstyle not in _OF_SQLITE
+        return not is_sqlite(connection)
 
     def ask(self, cursor: SqlCursor, token: int, holder: str = "") -> Any:
         """Execute the check, and return its row without reading it, so that the caller can commit the count of a refusal."""
@@ -136,15 +174,36 @@ class Check:
         return next(iter(cursor.fetchall()), None)
 
 
-def warn_outside_transaction(cursor: SqlCursor) -> None:
-    """Call this after the check, before which a driver may begin a transaction. It warns the caller's caller."""
-    if is_in_transaction(connection_of(cursor)) is False:
-        warnings.warn(
-            "the fencing token was checked outside a transaction, so the check protects nothing; begin one "
-            "first, on the connection that writes (in Django: connections[alias] inside atomic(using=alias))",
-            RuntimeWarning,
-            stacklevel=3,
-        )
+def require_transaction(cursor: SqlCursor) -> None:
+    """Raise InvalidInput outside a transaction. Call this after the check, before which a driver may begin one."""
+    if not _has_transaction(cursor):
+        raise outside_transaction("cursor")
+
+
+def _has_transaction(cursor: SqlCursor) -> bool:
+    connection = connection_of(cursor)
+    if is_pipelined(connection):
+        with connection.pipeline():  # its end waits for the server's status
+            pass
+        return libpq_status(connection) in INSIDE
+    if (is_inside := is_in_transaction(connection)) is not None:
+        return is_inside
+    try:
+        cursor.execute("savepoint incumbent_check")
+    except Exception as error:
+        if sqlstate(error) != NO_TRANSACTION:
+            raise
+        return False
+    cursor.execute("release savepoint incumbent_check")
+    return True
+
+
+def outside_transaction(field: str) -> InvalidInput:
+    return InvalidInput(
+        field,
+        "is not in a transaction, so the check would protect nothing",
+        "begin one first, or turn off autocommit (in Django: use connections[alias] inside atomic(using=alias))",
+    )
 
 
 def check_table(table: str) -> str:

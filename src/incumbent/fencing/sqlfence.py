@@ -11,9 +11,11 @@ from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
 from incumbent.fencing.connection import ConnectionSource, opened_before_fork
+from incumbent.fencing.drivers import SqlCursor
+from incumbent.fencing.held_row import reject_held
 from incumbent.fencing.refusals import Refusals
 from incumbent.fencing.rule import check_holder, check_token
-from incumbent.fencing.sql import SqlCursor, refused_in, seen_in
+from incumbent.fencing.sql import refused_in, seen_in
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -70,6 +72,7 @@ class SqlFence(ABC, Generic[C]):
         """
         check_token(token)
         check_holder(holder)
+        reject_held(self.name)
         with self._transaction(partial(self._ask, token, holder)) as (cursor, row):
             pid = self._source.pid
             seen = seen_in(row)

@@ -426,7 +426,7 @@ RECORDS = (
     Mutant(
         "the MySQL fence leaves autocommit on, so writes after a deadlock are committed",
         "fencing/mysql.py",
-        "self._execute(settings.format(0, *[math.ceil(self._wait_s)] * 2))",
+        "self._execute(statement_to_set(settings))",
         'self._execute("begin")',
         of_fence("test_nothing_is_written_after_the_block_has_ended_the_transaction"),
         promises=("P33",),
