@@ -1,4 +1,4 @@
-"""A worker of a real server in front of which a fence stands: ``python -m tests.fencing.http_server KIND PATH [OPTION…]``
+"""A worker of a real server in front of which a fence stands: ``python -m tests.fencing.http_server KIND PATH``
 
 KIND is ``wsgi`` (the standard library's server) or ``asgi`` (uvicorn). The application appends the body of each POST to PATH, with
 the token that it was admitted with; ``/slow`` first says that it is inside and waits for a file to appear. Prints its port.
@@ -83,18 +83,18 @@ class _Quiet(WSGIRequestHandler):
         pass
 
 
-def main(kind: str, path: str, *options: str) -> None:
+def main(kind: str, path: str) -> None:
     fence = files.Fence(path + ".store", "scheduler", wait_s=0.5)
-    exclusive, notes = "exclusive" in options, Notes(Path(path))
+    notes = Notes(Path(path))
     if kind == "wsgi":
-        fenced = wsgi.Fenced(wsgi_application(notes), fence, exclusive=exclusive)
+        fenced = wsgi.Fenced(wsgi_application(notes), fence)
         with make_server("127.0.0.1", 0, fenced, _Threaded, _Quiet) as server:
             print(server.server_address[1], flush=True)
             server.serve_forever()
     else:
         import uvicorn
 
-        app = asgi.Fenced(asgi_application(notes), fence, exclusive=exclusive, wait_s=0.5)
+        app = asgi.Fenced(asgi_application(notes), fence, wait_s=0.5)
         with socket.socket() as listening:
             listening.bind(("127.0.0.1", 0))
             print(listening.getsockname()[1], flush=True)

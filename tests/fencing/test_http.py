@@ -6,15 +6,16 @@ import asyncio
 import json
 import sqlite3
 from collections.abc import Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 from fastapi import Depends, FastAPI, Response
 
-from incumbent.errors import EngineUnavailable, InvalidInput, StaleToken, Unsupported
-from incumbent.fencing import asgi, wsgi
+from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, StaleToken, Unsupported
+from incumbent.fencing import asgi, files, sqlite, wsgi
 from incumbent.fencing.http import ADMITTED, Required
 from incumbent.fencing.memory import Fence
 from incumbent.fencing.sql import Check
@@ -61,7 +62,7 @@ class Server:
         async def send(message: Any) -> None:
             sent.append(message)
 
-        await self.asgi({"type": "http", "method": method, "headers": lines}, _nothing, send)
+        await self.asgi({"type": "http", "method": method, "headers": lines}, _no_body, send)
         start, *rest = sent
         headers = {k.decode(): v.decode() for k, v in start["headers"]}
         return start["status"], headers, b"".join(message["body"] for message in rest)
@@ -83,6 +84,10 @@ class Server:
     def _take(self, request: Any) -> None:
         self.began += 1
         self.admitted.append(request.get(ADMITTED))
+
+
+async def _no_body() -> Any:
+    return {"type": "http.request"}
 
 
 async def _nothing() -> Any:
@@ -289,16 +294,50 @@ def test_an_exclusive_handler_runs_inside_the_fence(kind: str, fence: Fence) -> 
         with pytest.raises(EngineUnavailable), fence.write(8):
             pass
 
-    assert Server(kind, fence, handler, exclusive=True).ask(token="7")[0] == 200
+    assert Server(kind, fence, handler).ask(token="7")[0] == 200
     fence.prime(8)
+
+
+@pytest.mark.parametrize(("required", "is_locked"), [("writes", False), ("always", True)])
+def test_a_read_only_holds_the_lock_if_it_needs_a_token(kind, fence, required, is_locked):
+    def handler():
+        with pytest.raises(EngineUnavailable) if is_locked else nullcontext():
+            fence.prime(7)
+
+    assert Server(kind, fence, handler, required=required).ask("GET", token="7")[0] == 200
+
+
+def test_a_request_whose_lock_was_lost_gets_no_success(kind, tmp_path):
+    """P33."""
+    fence = files.Fence(tmp_path / "http", "scheduler")
+    server = Server(kind, fence, (tmp_path / "http.lock").unlink)
+    with pytest.raises(OutcomeUnknown, match="lock was lost"):
+        server.ask(token="7")
+
+
+def test_a_handler_that_would_wait_for_its_own_request_is_told_the_fix(kind, tmp_path):
+    connect = partial(sqlite3.connect, tmp_path / "orders.db", isolation_level=None, timeout=0.05)
+    fence = sqlite.Fence(connect, "scheduler")
+
+    def checks():
+        with closing(connect()) as connection:
+            connection.execute("begin")
+            Check("scheduler").run(connection.cursor(), 7)
+
+    for handler in (checks, partial(fence.prime, 7)):
+        with pytest.raises(InvalidInput, match="pass exclusive=False"):
+            Server(kind, fence, handler).ask(token="7")
+        assert Server(kind, fence, handler, exclusive=False).ask(token="7")[0] == 200
 
 
 def test_what_cannot_be_is_refused(kind: str, fence: Fence) -> None:
     class Shared(Fence):
         exclusive = False  # type: ignore[misc]
 
-    with pytest.raises(Unsupported, match="no lock to hold"):
-        Server(kind, Shared("scheduler"), exclusive=True)
+    with pytest.raises(Unsupported, match="no lock to hold.*exclusive=False"):
+        Server(kind, Shared("scheduler"))
+    with pytest.raises(InvalidInput, match="^max_body_bytes: "):
+        Server(kind, fence, max_body_bytes=0)
     with pytest.raises(InvalidInput, match="^required: "):
         Server(kind, fence, required="sometimes")
 
@@ -320,39 +359,41 @@ def test_a_wsgi_application_may_be_a_generator(fence: Fence, *, exclusive: bool)
 
     said = list[str]()
     fenced = wsgi.Fenced(application, fence, exclusive=exclusive)
-    for token, status, pieces in (("7", "412", 1), ("8", "200", 2)):
+    for token, status, start in (("7", "412", b'{"error": "stale_token"'), ("8", "200", b"onetwo")):
         environ = {"REQUEST_METHOD": "POST", "HTTP_FENCING_TOKEN": token}
         body = fenced(environ, lambda status, *_: said.append(status))  # type: ignore[arg-type, func-returns-value]
-        assert len(list(body)) == pieces
+        assert b"".join(body).startswith(start)
         getattr(body, "close", lambda: None)()
         assert said.pop().startswith(status)
     assert closed == [True, True]
     fence.prime(9)
 
 
-def test_a_wsgi_answer_in_pieces_holds_the_fence_until_it_is_closed(fence: Fence) -> None:
+def test_a_wsgi_answer_in_pieces_is_produced_under_the_lock_and_sent_without_it(fence: Fence) -> None:
+    """P33: a paused client that doesn't read its response can't block its successor."""
     closed: list[bool] = []
 
     def application(environ: Any, start_response: Any) -> Iterator[bytes]:
-        start_response("200 OK", [])
+        start_response("200 OK", [])(b"zero")
         try:
             yield b"one"
+            with pytest.raises(EngineUnavailable):
+                fence.prime(8)
             yield b"two"
         finally:
             closed.append(True)
 
-    body = wsgi.Fenced(application, fence, exclusive=True)(
-        {"REQUEST_METHOD": "POST", "HTTP_FENCING_TOKEN": "7"}, lambda *_: lambda _: None
-    )
-    assert next(iter(body)) == b"one"
-    with pytest.raises(EngineUnavailable):
+    environ = {"REQUEST_METHOD": "POST", "HTTP_FENCING_TOKEN": "7"}
+    with closing(wsgi.Fenced(application, fence)(environ, lambda *_: None)) as body:
+        assert closed == [True]
         fence.prime(8)
-    body.close()  # type: ignore[attr-defined]
-    assert closed == [True]
-    fence.prime(8)
+        assert b"".join(body) == b"zeroonetwo"
 
 
-def test_a_stale_token_after_the_answer_has_begun_is_the_servers_to_see(fence: Fence) -> None:
+@pytest.mark.parametrize("exclusive", [False, True])
+def test_a_stale_token_after_the_answer_has_begun_is_the_servers_to_see(
+    fence: Fence, *, exclusive: bool
+) -> None:
     async def application(scope: Any, receive: Any, send: Any) -> None:
         await send({"type": "http.response.start", "status": 200, "headers": []})
         raise StaleToken("scheduler", 7, 9)
@@ -362,7 +403,7 @@ def test_a_stale_token_after_the_answer_has_begun_is_the_servers_to_see(fence: F
 
     scope = {"type": "http", "method": "POST", "headers": [(b"fencing-token", b"7")]}
     with pytest.raises(StaleToken):
-        asyncio.run(asgi.Fenced(application, fence)(scope, _nothing, send))
+        asyncio.run(asgi.Fenced(application, fence, exclusive=exclusive)(scope, _no_body, send))
 
 
 async def test_whoever_is_cancelled_lets_go(fence: Fence) -> None:

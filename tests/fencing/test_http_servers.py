@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -52,8 +52,8 @@ class Worker:
 
 
 @contextmanager
-def worker(kind: str, path: Path, *options: str) -> Iterator[Worker]:
-    command = [sys.executable, "-m", "tests.fencing.http_server", kind, str(path), *options]
+def worker(kind: str, path: Path) -> Iterator[Worker]:
+    command = [sys.executable, "-m", "tests.fencing.http_server", kind, str(path)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
@@ -127,10 +127,27 @@ def test_who_is_refused_gets_the_answer_also_after_a_large_body(kind: str, path:
     assert notes(path) == ["7 one"]
 
 
+def test_a_leader_that_pauses_before_its_body_neither_blocks_nor_overwrites_its_successor(kind, path):
+    """P33."""
+    with (
+        worker(kind, path) as at,
+        closing(http.client.HTTPConnection("127.0.0.1", at.port, timeout=20)) as old,
+    ):
+        old.putrequest("POST", "/")
+        old.putheader("Fencing-Token", "7")
+        old.putheader("Content-Length", "3")
+        old.endheaders(b"o")
+        assert at.write(6, "earlier").status == 200  # so the paused request has not raised the fence
+        assert at.write(8, "new").status == 200
+        old.send(b"ld")
+        assert old.getresponse().status == 412
+    assert notes(path) == ["6 earlier", "8 new"]
+
+
 def test_an_exclusive_handler_is_alone(kind: str, path: Path) -> None:
     """P33: the fence's lock is held while the handler runs, in every worker; a newer leader waits, or is told to come again."""
     with ExitStack() as stack:
-        first, second = (stack.enter_context(worker(kind, path, "exclusive")) for _ in range(2))
+        first, second = (stack.enter_context(worker(kind, path)) for _ in range(2))
         replies: list[Reply] = []
         slow = threading.Thread(target=lambda: replies.append(first.write(5, "slow", "/slow")))
         slow.start()
@@ -152,7 +169,7 @@ def test_an_exclusive_handler_is_alone(kind: str, path: Path) -> None:
 
 def test_a_worker_killed_in_an_exclusive_handler_leaves_the_fence_raised(kind: str, path: Path) -> None:
     """P33: the handler may have written before it failed, so older tokens stay refused."""
-    with worker(kind, path, "exclusive") as first, worker(kind, path, "exclusive") as second:
+    with worker(kind, path) as first, worker(kind, path) as second:
         slow = threading.Thread(target=_ignoring_the_end, args=(first,))
         slow.start()
         _until(path.with_name("inside").exists)

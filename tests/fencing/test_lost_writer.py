@@ -3,7 +3,9 @@
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from contextvars import Context
 from functools import partial
 
 import psycopg
@@ -15,6 +17,7 @@ from incumbent.errors import EngineUnavailable, InvalidInput, StaleToken
 from incumbent.fencing import mysql as on_mysql
 from incumbent.fencing import postgres as on_postgres
 from tests.engines.topologies.balancer import balancer
+from tests.fencing.test_http import Server
 from tests.servers.cable import cable
 from tests.servers.mysql import DATABASE, PASSWORD, USER, mysql
 from tests.servers.postgres import PRIMARY, postgres
@@ -24,8 +27,8 @@ WRITER = """
 import sys, psycopg
 from incumbent.fencing.postgres import Fence
 
-with Fence(psycopg.connect(sys.argv[1]), "write").write(1), psycopg.connect(sys.argv[1]) as own:
-    Fence(own, "check").check(own.cursor(), 1)
+with Fence(psycopg.connect(sys.argv[1]), "write", max_idle_s=None).write(1), psycopg.connect(sys.argv[1]) as own:
+    Fence(own, "check", max_idle_s=None).check(own.cursor(), 1)
     print("writing", flush=True)
     sys.stdin.read()
 """
@@ -80,6 +83,54 @@ def test_the_idle_limit_lets_the_successor_of_a_writer_lost_behind_a_proxy_write
         assert new.highest() == 2
 
 
+def idle_limit_s(fence, cursor):
+    if fence is on_mysql.Fence:
+        cursor.execute("select @@wait_timeout")
+    else:
+        cursor.execute(
+            "select setting::int / 1000 from pg_settings where name = 'idle_in_transaction_session_timeout'"
+        )
+    return cursor.fetchone()[0]
+
+
+@pytest.mark.slow
+def test_a_write_has_an_idle_limit_by_default(database):
+    fence, connect, address = database
+    with closing(connect(*address)) as connection, fence(connection, "default").write(1) as cursor:
+        assert idle_limit_s(fence, cursor) == 20
+
+
+@pytest.mark.slow
+def test_a_check_on_postgresql_has_an_idle_limit_by_default(postgresql_address):
+    with connect_postgresql(*postgresql_address) as connection:
+        cursor = connection.cursor()
+        for check, limit_s in (
+            (on_postgres.Fence(connection, "default").check, 20),
+            (on_postgres.Check("default", paramstyle="format").run, 20),
+            (on_postgres.Check("default", paramstyle="format", max_idle_s=None).run, 0),
+        ):
+            check(cursor, 1)
+            assert idle_limit_s(on_postgres.Fence, cursor) == limit_s
+            connection.commit()
+
+
+@pytest.mark.slow
+def test_a_slow_http_handler_keeps_the_lock_beyond_the_idle_limit(database):
+    """P33: a disconnect wouldn't undo the handler's writes."""
+    fence, connect, address = database
+    with (
+        closing(fence(partial(connect, *address), "http", max_idle_s=0.5)) as service,
+        closing(fence(partial(connect, *address), "http", wait_s=2)) as successor,
+        ThreadPoolExecutor(1) as elsewhere,
+    ):
+
+        def handler():
+            with pytest.raises(EngineUnavailable, match="another writer"):
+                elsewhere.submit(Context().run, successor.prime, 8).result()
+
+        assert Server("wsgi", service, handler).ask(token="7")[0] == 200
+
+
 @pytest.mark.slow
 def test_the_idle_limit_spares_a_long_statement_and_the_connections_later_transactions(database):
     fence, connect, address = database
@@ -87,7 +138,7 @@ def test_the_idle_limit_spares_a_long_statement_and_the_connections_later_transa
         writer = fence(connection, "slow", max_idle_s=1)
         with writer.write(1) as cursor:
             cursor.execute("select sleep(1.3)" if fence is on_mysql.Fence else "select pg_sleep(1.3)")
-        with fence(connection, "slow").write(2):
+        with fence(connection, "slow", max_idle_s=None).write(2):
             time.sleep(1.3)
         assert writer.highest() == 2
 
@@ -162,13 +213,13 @@ def wired():
 @pytest.mark.long
 @pytest.mark.linux
 @pytest.mark.timeout(180)
-def test_postgresql_by_default_drops_a_lost_host_in_about_a_minute_but_not_a_slow_writer(wired):
+def test_postgresql_without_the_idle_limit_drops_a_lost_host_in_about_a_minute_but_not_a_slow_writer(wired):
     wire, server = wired
     with ExitStack() as stack:
 
         def fence(name):
             connection = stack.enter_context(psycopg.connect(server.url()))
-            return on_postgres.Fence(connection, name, wait_s=75)
+            return on_postgres.Fence(connection, name, wait_s=75, max_idle_s=None)
 
         with fence("pauses").write(1), fence("reads slowly").write(1) as cursor:
             rows = stack.enter_context(closing(cursor.stream(LARGE_RESULT)))

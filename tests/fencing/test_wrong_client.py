@@ -90,7 +90,7 @@ def places(tmp_path: Path, servers: tuple[Postgres, Redis]) -> Iterator[Places]:
     database, store = servers
     unserved = Places(str(tmp_path), database.url(), store.url(), 0)
     prepare(unserved)
-    with worker("wsgi", unserved.behind_http, "exclusive") as at:
+    with worker("wsgi", unserved.behind_http) as at:
         yield Places(str(tmp_path), database.url(), store.url(), at.port)
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Final
 
 from incumbent.errors import (
     EngineError,
@@ -19,6 +19,15 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.fencing.api import Fence
+from incumbent.fencing.asgi_bodies import (
+    KeptResponse,
+    Message,
+    Receive,
+    Scope,
+    Send,
+    receive_body,
+    without_file_responses,
+)
 from incumbent.fencing.http import (
     ADMITTED,
     HOLDER_HEADER,
@@ -27,16 +36,14 @@ from incumbent.fencing.http import (
     ErrorResponse,
     RequestCheck,
     Required,
+    declared_length,
     not_allowed,
 )
+from incumbent.fencing.spool import MAX_BODY_BYTES, Spool, check_max_body
 from incumbent.fencing.turn import WAIT_S, check_wait
 from incumbent.system import callbacks
 from incumbent.system.threads import DaemonExecutor
 
-Scope = MutableMapping[str, Any]
-Message = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[Message]]
-Send = Callable[[Message], Awaitable[None]]
 Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 WAITERS_MAX: Final = 1000
@@ -54,7 +61,10 @@ class Fenced:
     Args:
         app: The application to wrap.
         fence: The fence that stores the highest token.
-        exclusive: Hold the fence's lock until the response has been sent.
+        exclusive: Hold the fence's lock until the application has returned, which includes Starlette's background
+            tasks, and only then send the response. Pass False if every handler checks the token again in its
+            own transaction.
+        max_body_bytes: The largest request, and with `exclusive` the largest response. The default is 64 MiB.
         required: Which requests must carry a token: ``"writes"``, ``"always"`` or ``"never"``.
         pass_websockets: Let WebSockets through unchecked, in which case the application must check each
             message. By default they are rejected, because a check on opening doesn't cover later messages.
@@ -73,7 +83,8 @@ class Fenced:
         app: Application,
         fence: Fence,
         *,
-        exclusive: bool = False,
+        exclusive: bool = True,
+        max_body_bytes: int = MAX_BODY_BYTES,
         required: str = Required.WRITES,
         pass_websockets: bool = False,
         wait_s: float = WAIT_S,
@@ -81,11 +92,11 @@ class Fenced:
     ) -> None:
         self._app = app
         self._allows = allows
-        self._fence = fence
-        self._exclusive = exclusive
+        self._max_body_bytes = check_max_body(max_body_bytes)
         self._pass_websockets = pass_websockets
         self._wait_s = check_wait(wait_s)
         self._door = RequestCheck(fence, exclusive=exclusive, required=required)
+        self._fence = self._door.fence
         self._turn = asyncio.Lock()
         self._waiting = 0
         self._thread = DaemonExecutor(1, "incumbent-fence")
@@ -116,32 +127,61 @@ class Fenced:
             await self._admit(found, scope, receive, send)
 
     async def _admit(self, admitted: Admitted, scope: Scope, receive: Receive, send: Send) -> None:
-        response = _Response(self._door, scope, send)
-        ran = False
+        with Spool(self._max_body_bytes) as body:
+            try:
+                for line in _lines(scope, "Content-Length"):
+                    body.expect(declared_length(line) or 0)
+                replay = await receive_body(receive, body)
+            except EngineError as error:
+                await _reply(self._door.answer(error), scope, send)
+                return
+            if replay is None:
+                return
+            run = self._run_exclusively if self._door.holds_lock(scope["method"]) else self._run_after_check
+            await run(admitted, {**scope, ADMITTED: admitted}, replay, send)
+
+    async def _run_after_check(self, admitted: Admitted, scope: Scope, receive: Receive, send: Send) -> None:
         try:
-            async with self._passed(admitted):
-                ran = True
-                await self._app({**scope, ADMITTED: admitted}, receive, response.send)
-        except StaleToken as stale:  # raised by the fence, or by the application's own check
+            async with self._its_turn():
+                await self._in_thread(lambda: self._fence.prime(admitted.token, admitted.holder))
+        except (StaleToken, EngineError, OutcomeUnknown) as error:
+            await _reply(self._door.answer(error), scope, send)
+            return
+        await self._run(scope, receive, send)
+
+    async def _run_exclusively(self, admitted: Admitted, scope: Scope, receive: Receive, send: Send) -> None:
+        """The response waits until the lock is released, so that a client that doesn't read it can't keep the lock."""
+        ran = False
+        failure: Exception | None = None
+        with Spool(self._max_body_bytes) as body:
+            response = KeptResponse(body, receive)
+            try:
+                async with self._its_turn(), self._held(admitted):
+                    ran = True
+                    try:
+                        with self._door.handling():
+                            await self._run(without_file_responses(scope), response.receive, response.send)
+                    except Exception as error:
+                        failure = error
+            except (StaleToken, EngineError, OutcomeUnknown) as error:
+                if ran:
+                    raise self._door.lock_lost(error) from failure or error
+                await _reply(self._door.answer(error), scope, send)
+                return
+            if not isinstance(failure, StaleToken):  # which contradicts the response
+                await response.pass_on(send)
+        if failure is not None:
+            raise failure
+
+    async def _run(self, scope: Scope, receive: Receive, send: Send) -> None:
+        response = _Response(self._door, scope, send)
+        try:
+            await self._app(scope, receive, response.send)
+        except StaleToken as stale:  # raised by the application's own check
             if not response.has_begun:
                 await response.reject(stale)
             elif not response.is_rejection:
                 raise
-        except (EngineError, OutcomeUnknown) as error:
-            if ran:
-                raise  # the application raised it, or releasing the fence failed: the request may have had an effect
-            await _reply(self._door.answer(error), scope, send)
-
-    @asynccontextmanager
-    async def _passed(self, admitted: Admitted) -> AsyncIterator[None]:
-        """Raise the fence before the block begins. With `exclusive`, hold the fence's lock until the block ends."""
-        if not self._exclusive:
-            async with self._its_turn():
-                await self._in_thread(lambda: self._fence.prime(admitted.token, admitted.holder))
-            yield
-            return
-        async with self._its_turn(), self._held(admitted):
-            yield
 
     @asynccontextmanager
     async def _its_turn(self) -> AsyncIterator[None]:

@@ -1,13 +1,14 @@
 """The common part of the middlewares for ASGI and WSGI: reads a request's token, and words the answers to refused requests.
 
-The middleware checks the token before the handler runs, not in one step with what the handler writes. To close that gap the handler
-checks the token again in its own transaction, or the middleware holds the fence's lock while the handler runs (`exclusive`).
+The middleware's check is not in one step with what the handler writes. To close that gap, it holds the fence's lock while the
+handler runs (`exclusive`), or else the handler checks the token again in its own transaction.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from enum import StrEnum
 from http import HTTPStatus
@@ -22,7 +23,11 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.fencing.api import Fence
+from incumbent.fencing.held_row import marked_as_held
 from incumbent.fencing.rule import check_holder, parse_token
+from incumbent.fencing.server import ServerFence
+from incumbent.fencing.spool import BodyTooLarge
+from incumbent.fencing.sqlfence import SqlFence
 
 TOKEN_HEADER: Final = "Fencing-Token"  # noqa: S105 - a header's name
 HOLDER_HEADER: Final = "Fencing-Holder"
@@ -32,6 +37,7 @@ ADMITTED: Final = "incumbent.fencing"
 SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})
 """Methods that change nothing (RFC 9110, 9.2.1)."""
 RETRY_AFTER_S: Final = 1
+LENGTH_DIGITS_MAX: Final = 20
 
 
 class Required(StrEnum):
@@ -76,9 +82,26 @@ class RequestCheck:
         if exclusive and not fence.exclusive:
             raise Unsupported(
                 f"{fence.name}: this fence has no lock to hold while a handler runs; "
-                "keep the token in a file or a database, or let the handler check it in its own transaction"
+                "keep the token in a file or a database, or pass exclusive=False and check it again in the handler"
             )
         self._name = fence.name
+        self._exclusive = exclusive
+        # A disconnect would release the lock, but not stop the handler, whose writes are elsewhere.
+        self.fence = fence.without_idle_limit() if exclusive and isinstance(fence, ServerFence) else fence
+
+    def holds_lock(self, method: str) -> bool:
+        """Whether the handler runs under the fence's lock. A request that needs no token doesn't write."""
+        return self._exclusive and (method not in SAFE_METHODS or self._required is Required.ALWAYS)
+
+    def handling(self) -> AbstractContextManager[None]:
+        """The context for a handler that runs under the fence's lock."""
+        return marked_as_held(self._name) if isinstance(self.fence, SqlFence) else nullcontext()
+
+    def lock_lost(self, error: Exception) -> OutcomeUnknown:
+        """The error that replaces the response if the lock was lost while the handler ran."""
+        return OutcomeUnknown(
+            f"{self._name}: the fence's lock was lost while the handler ran, so its writes were not fenced: {error}"
+        )
 
     def read(
         self, method: str, tokens: Sequence[str], holders: Sequence[str]
@@ -95,7 +118,7 @@ class RequestCheck:
         )
         if not needed:
             return None
-        return _answer(
+        return error_response(
             HTTPStatus.PRECONDITION_REQUIRED, "token_missing", f"send {TOKEN_HEADER}"
         )  # RFC 6585, 3
 
@@ -105,7 +128,7 @@ class RequestCheck:
             case StaleToken():
                 highest = str(error.highest)
                 extra = {"token": str(error.token), "highest": highest}  # as text: doubles lose bits (P35)
-                return _answer(
+                return error_response(
                     HTTPStatus.PRECONDITION_FAILED,
                     "stale_token",
                     IncumbentError.__str__(error),  # without the advice for operators
@@ -113,9 +136,11 @@ class RequestCheck:
                     (HIGHEST_HEADER, highest),
                 )
             case InvalidInput():
-                return _answer(HTTPStatus.BAD_REQUEST, "token_malformed", str(error))
+                return error_response(HTTPStatus.BAD_REQUEST, "token_malformed", str(error))
+            case BodyTooLarge():
+                return error_response(HTTPStatus.CONTENT_TOO_LARGE, "body_too_large", str(error))
             case _:  # the handler did not run
-                return _answer(
+                return error_response(
                     HTTPStatus.SERVICE_UNAVAILABLE,
                     "fence_unavailable",
                     "the fence is unavailable; nothing was done",
@@ -124,9 +149,16 @@ class RequestCheck:
                 )
 
 
+def declared_length(value: str | None) -> int | None:
+    """Return the number in a Content-Length header, or None if there is none."""
+    if value and value.isdecimal() and len(value) <= LENGTH_DIGITS_MAX:
+        return int(value)
+    return None
+
+
 def not_allowed() -> ErrorResponse:
     """The answer to a client that may not write here: the fence was not asked."""
-    return _answer(
+    return error_response(
         HTTPStatus.FORBIDDEN, "not_allowed", "this client is not allowed to write here; nothing was done"
     )
 
@@ -138,7 +170,7 @@ def _single(header: str, lines: Sequence[str]) -> str:
     return lines[0].strip(" \t") if lines else ""
 
 
-def _answer(
+def error_response(
     status: HTTPStatus,
     code: str,
     detail: str,
