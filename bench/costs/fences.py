@@ -1,4 +1,4 @@
-"""Measures an insert in `fence.write()` on each SQL database, beside the same insert without a fence.
+"""Measures an insert in `fence.write()`, and in SQLAlchemy's `fence.begin()`, on each SQL database, beside the same insert without a fence.
 
 The servers run on loopback without fsync, which would hide the fence's cost. SQLite runs with its defaults, and without fsync
 too. To compare with a release, use `bench.against_release`.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sqlite3
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
@@ -17,14 +17,16 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import psycopg
+from sqlalchemy import StaticPool, create_engine
 from tests.servers.mysql import mysql as mysql_server
 from tests.servers.postgres import postgres as postgres_server
 
 from bench.support.report import case, parser, show
-from incumbent.fencing import mysql, postgres, sqlite
+from incumbent.fencing import mysql, postgres, sqlalchemy, sqlite
 
 INSERT = "insert into runs values (1)"
 WARM_UP = 20
+URLS = {"postgresql": "postgresql+psycopg://", "mysql": "mysql+pymysql://", "sqlite": "sqlite://"}
 
 
 @contextmanager
@@ -65,20 +67,50 @@ DATABASES = {
 
 
 def measure(name: str, inserts: int) -> list[dict[str, Any]]:
-    fenced_ms = []
-    plain_ms = []
     with DATABASES[name]() as (connection, fence):
         connection.cursor().execute("create table runs (at integer)")
         connection.commit()
-        for _ in range(WARM_UP + inserts):
-            began = time.perf_counter()
+
+        def fenced() -> None:
             with fence.write(1) as cursor:
                 cursor.execute(INSERT)
-            between = time.perf_counter()
+
+        def plain() -> None:
             connection.cursor().execute(INSERT)
             connection.commit()
-            plain_ms.append((time.perf_counter() - between) * 1000)
-            fenced_ms.append((between - began) * 1000)
+
+        return compare(name, fenced, plain, inserts) + with_sqlalchemy(name, connection, inserts)
+
+
+def with_sqlalchemy(name: str, connection: Any, inserts: int) -> list[dict[str, Any]]:
+    if isinstance(connection, sqlite3.Connection):
+        connection.isolation_level = ""  # SQLAlchemy relies on the driver to begin transactions
+    engine = create_engine(URLS[name.partition("-")[0]], creator=lambda: connection, poolclass=StaticPool)
+    fence = sqlalchemy.Fence("bench")
+
+    def fenced() -> None:
+        with fence.begin(engine, 1) as writer:
+            writer.exec_driver_sql(INSERT)
+
+    def plain() -> None:
+        with engine.begin() as writer:
+            writer.exec_driver_sql(INSERT)
+
+    return compare(f"{name}+sqlalchemy", fenced, plain, inserts)
+
+
+def compare(
+    name: str, fenced: Callable[[], None], plain: Callable[[], None], inserts: int
+) -> list[dict[str, Any]]:
+    fenced_ms = []
+    plain_ms = []
+    for _ in range(WARM_UP + inserts):
+        began = time.perf_counter()
+        fenced()
+        between = time.perf_counter()
+        plain()
+        plain_ms.append((time.perf_counter() - between) * 1000)
+        fenced_ms.append((between - began) * 1000)
     del fenced_ms[:WARM_UP], plain_ms[:WARM_UP]
     ratio = round(median(fenced_ms) / median(plain_ms), 2)
     return [case(f"{name} fenced", fenced_ms, to_unfenced=ratio), case(f"{name} unfenced", plain_ms)]

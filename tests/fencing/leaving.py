@@ -11,7 +11,6 @@ import json
 import sqlite3
 import sys
 import uuid
-import warnings
 from contextlib import closing, suppress
 
 from incumbent.errors import EngineUnavailable
@@ -100,17 +99,14 @@ class Cell:
 
     def report(self, form, connect):
         error = None
-        with warnings.catch_warnings(record=True) as caught:
-            warnings.simplefilter("always")
-            try:
-                form(self, connect)
-            except Exception as raised:
-                error = type(raised).__name__
+        try:
+            form(self, connect)
+        except Exception as raised:
+            error = type(raised).__name__
         return {
             "form": form.__name__,
             "way": self.way,
             "error": error,
-            "warned": any(each.category is RuntimeWarning for each in caught),
             "overtaken": self.is_overtaken,
             "stored": bool(ask(self.database, f"select 1 from late where name = '{self.name}'")),
         }
@@ -177,19 +173,6 @@ def run(cell, connect):
             connection.close()
 
 
-def check_with_sqlalchemy(cell, connection):
-    from sqlalchemy import text
-
-    if isinstance(cell.database, Mysql):
-        check = mysql.Check(cell.name)
-        update, select = check.statements(OLD)
-        connection.exec_driver_sql(update)
-        check.read(connection.exec_driver_sql(select).one(), OLD)
-    else:
-        check = sql.Check(cell.name)
-        check.read(connection.execute(text(check.text), check.parameters(OLD)).one(), OLD)
-
-
 def write_with_sqlalchemy(cell, target, connection):
     """`target` is a session or a connection, and `connection` is what it currently uses."""
     from sqlalchemy import text
@@ -218,25 +201,19 @@ def sqlalchemy_engine(cell):
     return create_engine(cell.database.url(), poolclass=NullPool, **options)
 
 
-def read(cell, _):
-    with sqlalchemy_engine(cell).connect() as connection:
-        check_with_sqlalchemy(cell, connection)
+def begin(cell, _):
+    from incumbent.fencing.sqlalchemy import Fence
+
+    with Fence(cell.name).begin(sqlalchemy_engine(cell), OLD) as connection:
         write_with_sqlalchemy(cell, connection, connection)
 
 
 def session(cell, _):
-    from sqlalchemy import event
-    from sqlalchemy.orm import Session
+    from sqlalchemy.orm import sessionmaker
 
-    def check_token(_session, _transaction, connection):
-        try:
-            check_with_sqlalchemy(cell, connection)
-        except BaseException:
-            connection.invalidate()
-            raise
+    from incumbent.fencing.sqlalchemy import Fence
 
-    with Session(sqlalchemy_engine(cell)) as orm:
-        event.listen(orm, "after_begin", check_token)
+    with Fence(cell.name).begin(sessionmaker(sqlalchemy_engine(cell)), OLD) as orm:
         write_with_sqlalchemy(cell, orm, orm.connection())
 
 
@@ -247,7 +224,7 @@ async def write_with_asyncpg(cell):
     connection = await asyncpg.connect(**cell.database.login)
 
     async def check_token():
-        check.read(await connection.fetchrow(check.text, *check.parameters(OLD)), OLD)
+        await check.run_async(connection, OLD)
 
     try:
         if cell.way == "autocommit":
@@ -271,7 +248,7 @@ async def write_with_asyncpg(cell):
         connection.terminate()
 
 
-def read_with_asyncpg(cell, _):
+def run_with_asyncpg(cell, _):
     asyncio.run(write_with_asyncpg(cell))
 
 
@@ -305,15 +282,15 @@ DRIVERS = {
     "psycopg": (Postgresql, "psycopg", (write, run)),
     "psycopg2": (Postgresql, "psycopg2", (write, run)),
     "pg8000": (Postgresql, "pg8000.dbapi", (write, run)),
-    "asyncpg": (Postgresql, "psycopg", (read_with_asyncpg,)),
+    "asyncpg": (Postgresql, "psycopg", (run_with_asyncpg,)),
     "django": (Postgresql, "psycopg", (write, run)),
-    "sqlalchemy-postgresql": (Postgresql, "psycopg", (write, run, read, session)),
+    "sqlalchemy-postgresql": (Postgresql, "psycopg", (write, run, begin, session)),
     "pymysql": (Mysql, "pymysql", (write, run)),
     "connector": (Mysql, "mysql.connector", (write, run)),
     "mysqlclient": (Mysql, "MySQLdb", (write, run)),
-    "sqlalchemy-mysql": (Mysql, "pymysql", (write, run, read, session)),
+    "sqlalchemy-mysql": (Mysql, "pymysql", (write, run, begin, session)),
     "sqlite3": (Sqlite, "sqlite3", (write, run)),
-    "sqlalchemy-sqlite": (Sqlite, "sqlite3", (read, session)),
+    "sqlalchemy-sqlite": (Sqlite, "sqlite3", (begin, session)),
 }
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import inspect
 import os
 import re
@@ -16,13 +17,15 @@ from typing import Any
 import psycopg
 import pytest
 import sqlalchemy
+from sqlalchemy.ext.asyncio import create_async_engine
 
 import incumbent
 from incumbent.errors import StaleToken
-from incumbent.fencing import asgi, files, memory, redisscript, rule
-from incumbent.fencing.sql import Check
+from incumbent.fencing import asgi, files, memory, redisscript, rule, spool
+from incumbent.fencing.limits import MAX_IDLE_S
 from tests.contrib.other_packages import FLASK
 from tests.examples import ROOT, blocks, run, sections
+from tests.fencing.databases import Run
 from tests.fencing.packages import S3
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
@@ -87,47 +90,23 @@ async def test_postgresql() -> None:
                 pass
 
 
-async def test_sqlalchemy(tmp_path: Path) -> None:
-    engine = sqlalchemy.create_engine(f"sqlite:///{tmp_path}/orders.db")
-    with engine.begin() as connection:
-        connection.execute(sqlalchemy.text("create table runs (at real)"))
-        connection.execute(sqlalchemy.text(Check("scheduler").schema))
-    await run(
-        SECTIONS["In your own transaction"][0], engine=engine, term=SimpleNamespace(token=TOKEN), now=1.5
-    )
-    with engine.begin() as connection:
-        assert connection.execute(sqlalchemy.text("select at from runs")).all() == [(1.5,)]
-    engine.dispose()
-
-
-async def test_an_orm_session_is_checked_after_each_commit_and_stays_rejected(tmp_path):
-    engine = sqlalchemy.create_engine(
-        f"sqlite:///{tmp_path}/orders.db?timeout=0.05", poolclass=sqlalchemy.NullPool
-    )
-    check = Check("scheduler")
-    insert = sqlalchemy.text("insert into runs values (1)")
-    with closing(sqlite3_with_runs(f"{tmp_path}/orders.db")) as other:
-        other.execute(check.schema)
-        recipe = SECTIONS["In your own transaction"][2]
-        names = await run(recipe, engine=engine, check=check, term=SimpleNamespace(token=TOKEN))
-        with names["session"] as session:
-            session.execute(insert)
-            session.commit()
-            check.run(other.cursor(), TOKEN + 1)
-            with pytest.raises(sqlalchemy.exc.OperationalError, match="locked"):
-                session.execute(insert)
-            other.commit()
-            with pytest.raises(sqlalchemy.exc.PendingRollbackError):
-                session.execute(insert)
-            session.rollback()
-            with pytest.raises(StaleToken):
-                session.execute(insert)
-            with pytest.raises(sqlalchemy.exc.PendingRollbackError):
-                session.execute(insert)
-            session.rollback()
-            with pytest.raises(StaleToken):
-                session.execute(insert)
-        assert other.execute("select count(*) from runs").fetchall() == [(1,)]
+@pytest.mark.slow
+async def test_sqlalchemy_and_asyncpg(async_drivers):
+    with postgres(fsync="off") as server:
+        server.ask("create table runs (at int primary key)")
+        url = server.url().replace("postgresql", "postgresql+psycopg", 1)
+        engine = sqlalchemy.create_engine(url, poolclass=sqlalchemy.NullPool)
+        async_engine = create_async_engine(url, poolclass=sqlalchemy.NullPool)
+        first, second = SECTIONS["SQLAlchemy"]
+        names = await run(first, engine=engine, term=SimpleNamespace(token=TOKEN), now=1)
+        await run(second, **names | {"async_engine": async_engine, "Run": Run, "now": 2})
+        connection = await importlib.import_module("asyncpg").connect(server.url())
+        try:
+            await run_section("In your own transaction", connection=connection, now=4)
+        finally:
+            await connection.close()
+        assert server.ask("select at from runs order by at") == [(1,), (2,), (3,), (4,)]
+        assert server.ask("select token from incumbent_fence") == [(TOKEN,)]
 
 
 def test_a_conditional_update_rejects_a_lower_token():
@@ -222,10 +201,10 @@ def test_the_middleware_for_django_gives_412():
     assert output == "412 Precondition Failed\n"
 
 
-def test_the_examples_idle_limits_are_below_the_clients_ttl():
-    limits = re.findall(r"(?:max_idle_s=|_timeout = '?)(\d+)", PAGE.read_text())
-    assert len(limits) > 2
-    assert max(map(int, limits)) < inspect.signature(incumbent.Client).parameters["ttl"].default
+def test_the_idle_limits_are_the_default_and_below_the_clients_ttl():
+    limits = re.findall(r"(?:`max_idle_s`, by default |_timeout = )(\d+)", PAGE.read_text())
+    assert list(map(int, limits)) == [MAX_IDLE_S] * 3
+    assert inspect.signature(incumbent.Client).parameters["ttl"].default > MAX_IDLE_S
 
 
 @pytest.mark.slow
@@ -257,6 +236,7 @@ async def test_http(tmp_path: Path) -> None:
 
 def test_the_limits_are_those_of_the_source() -> None:
     _, _, limits = PAGE.read_text().partition("\n## Errors and limits\n")
+    assert f"`max_body_bytes` ({spool.MAX_BODY_BYTES >> 20} MiB)" in PAGE.read_text()
     assert rule.TOKEN_MAX == 2**63 - 1
     for limit in (
         f"{files.DRAFT_BYTES_MAX >> 30} GiB in a file",

@@ -15,7 +15,7 @@ from tests.servers import mysql, postgres
 from tests.surroundings.programs import CORE, SRC, installed
 
 pytestmark = pytest.mark.slow
-COLUMNS = {"write": 0, "run": 1, "read": 2, "read_with_asyncpg": 2, "session": 3}
+COLUMNS = {"write": 0, "run": 1, "run_with_asyncpg": 1, "begin": 2, "session": 2}
 ROWS = {
     "commit": "`commit()`",
     "rollback": "`rollback()`",
@@ -23,6 +23,11 @@ ROWS = {
     "script": "A script or statement that commits",
     "autocommit": "Autocommit, without `BEGIN`",
     "lost": "A lost connection that is opened again",
+}
+OF_SQLALCHEMY = {
+    "with": ["ResourceClosedError", "InvalidRequestError"],
+    "script": ["OutcomeUnknown"],
+    "autocommit": ["InvalidInput"],
 }
 LONG = ("connector", "mysqlclient")
 """`.ci/run` doesn't fetch these."""
@@ -36,8 +41,6 @@ def promised(cell):
 def observed(cell):
     if cell["error"]:
         return "Error"
-    if cell["warned"]:
-        return "Warning"
     assert cell["stored"], cell
     return "Unprotected" if cell["overtaken"] else "Protected"
 
@@ -98,12 +101,13 @@ def test_a_late_write_is_rejected_or_reported_unless_the_guide_calls_it_unprotec
             # Some drivers close the connection at the end of `with`, and some can't open it again.
             assert cell["overtaken"] or cell["error"], cell
             assert observed(cell) == "Unprotected" or not cell["stored"], cell
-        elif promised(cell) == "Warning" and kind is leaving.Mysql:
+        elif way == "autocommit" and promised(cell) == "Error":
             assert (cell["error"], cell["stored"]) == ("InvalidInput", False)
         else:
             assert observed(cell) == promised(cell), cell
-        if form == "session" and cell["error"]:
-            assert (cell["error"], cell["stored"]) == ("StaleToken", False), cell
+        if form in ("begin", "session"):
+            assert not cell["stored"], cell
+            assert cell["error"] in OF_SQLALCHEMY.get(way, ["StaleToken"]), cell
         if form == "write" and cell["error"]:
             may_know = way == "lost" or (way == "with" and driver in ("pg8000", "connector"))
             allowed = {"OutcomeUnknown", "EngineUnavailable"} if may_know else {"OutcomeUnknown"}

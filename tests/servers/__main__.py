@@ -6,7 +6,7 @@ from functools import partial
 from bench.support.rivals import etcd as etcd_baseline
 
 from tests.contrib.other_packages import FLASK, REDBEAT, UVICORN_STANDARD
-from tests.fencing.packages import DRIVERS, S3
+from tests.fencing.packages import ASYNC_DRIVERS, DRIVERS, S3
 from tests.leadership.campaign.test_work import WITH_UVLOOP
 from tests.platforms import workflow
 from tests.recipes.test_other_locks_guide import OTHER_LOCKS
@@ -57,6 +57,7 @@ CI = TEST | {
     "uvicorn[standard]": partial(programs.installed, UVICORN_STANDARD),
     "django-redis and tooz": partial(programs.installed, OTHER_LOCKS),
     "PostgreSQL drivers": partial(programs.installed, DRIVERS),
+    "Async database drivers": partial(programs.installed, ASYNC_DRIVERS),
     "Flask": partial(programs.installed, FLASK),
     "Chromium": browser.chromium,
     "axe-core": browser.axe,

@@ -24,6 +24,9 @@ HOLDER: Final = "fencing/lock_holder.py"
 CONNECTION: Final = "fencing/connection.py"
 SQL_FENCE: Final = "fencing/sqlfence.py"
 SQLITE: Final = "fencing/sqlite.py"
+LIMITS: Final = "fencing/limits.py"
+GUARD: Final = "fencing/sqlalchemy_guard.py"
+OF_BODIES: Final = (suite("tests/fencing/test_http_bodies.py"),)
 
 
 def leaving(driver):
@@ -35,10 +38,18 @@ def of_connections(test):
     return (suite(f"tests/fencing/test_connections.py::{test}"),)
 
 
+def of_sqlalchemy(test):
+    return (suite(f"tests/fencing/test_sqlalchemy.py::{test}"),)
+
+
+def of_lost_writer(test):
+    return (suite(f"tests/fencing/test_lost_writer.py::{test}"),)
+
+
 FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the limit for a lost writer outlasts its PostgreSQL transaction",
-        "fencing/postgres.py",
+        LIMITS,
         "'{ms}', true)",
         "'{ms}', false)",
         (
@@ -49,7 +60,7 @@ FENCES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "the PostgreSQL fence reads its keepalive settings as the highest token",
-        "fencing/postgres.py",
+        LIMITS,
         "cursor.fetchall()  #",
         "#",
         (
@@ -60,9 +71,9 @@ FENCES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a lost writer keeps the MySQL fence despite max_idle_s",
-        "fencing/mysql.py",
-        "if self._max_idle_s is not None:",
-        "if False:",
+        LIMITS,
+        'limits["wait_timeout"] = math.ceil(max_idle_s)',
+        "pass",
         (
             suite(
                 "tests/fencing/test_lost_writer.py::test_the_idle_limit_lets_the_successor_of_a_writer_lost_behind_a_proxy_write[mysql]"
@@ -196,7 +207,7 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "an exclusive WSGI handler runs outside the fence",
         "fencing/wsgi.py",
-        "                    held.enter_context(self._fence.write(found.token, found.holder))\n",
+        "                    held.enter_context(self._fence.write(admitted.token, admitted.holder))\n",
         "                    pass\n",
         OF_HTTP,
         promises=("P33",),
@@ -336,7 +347,7 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a check outside a transaction is silent",
         SQL,
-        "if is_in_transaction(connection_of(cursor)) is False:",
+        "if not _has_transaction(cursor):",
         "if False:",
         leaving("sqlite3"),
         promises=("P33",),
@@ -344,8 +355,8 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a fence's check outside a transaction is silent",
         POSTGRES,
-        "        warn_outside_transaction(cursor)\n",
-        "",
+        "self._statements.verify(cursor, token, holder)",
+        "self._statements.read(self._statements.ask(cursor, token, holder), token, holder)",
         OF_POSTGRES,
     ),
     Mutant(
@@ -459,5 +470,192 @@ FENCES: Final[tuple[Mutant, ...]] = (
         "self._commit()  # a rollback",
         "self._roll_back()  # a rollback",
         of_connections("test_reading_the_fence_keeps_the_settings_of_a_wrapped_connection"),
+    ),
+    Mutant(
+        "the ASGI middleware is not exclusive by default",
+        "fencing/asgi.py",
+        "exclusive: bool = True",
+        "exclusive: bool = False",
+        OF_HTTP,
+        promises=("P33",),
+    ),
+    Mutant(
+        "the WSGI middleware is not exclusive by default",
+        "fencing/wsgi.py",
+        "exclusive: bool = True",
+        "exclusive: bool = False",
+        OF_HTTP,
+        promises=("P33",),
+    ),
+    Mutant(
+        "an ASGI request is checked before its body has arrived",
+        "fencing/asgi.py",
+        "replay = await receive_body(receive, body)",
+        "replay = receive",
+        OF_BODIES,
+        promises=("P33",),
+    ),
+    Mutant(
+        "a WSGI request is checked before its body has arrived",
+        "fencing/wsgi.py",
+        "problem = receive_body(environ, body)",
+        "problem = None",
+        OF_BODIES,
+        promises=("P33",),
+    ),
+    Mutant(
+        "half of a WSGI request is handled",
+        "fencing/wsgi_bodies.py",
+        "if length is not None and body.size < length:",
+        "if False:",
+        OF_BODIES,
+    ),
+    Mutant(
+        "a body has no limit",
+        "fencing/spool.py",
+        "        self.expect(len(data))\n",
+        "",
+        (
+            suite(
+                "tests/fencing/test_http_bodies.py::test_a_body_above_the_limit_is_rejected_before_the_check"
+            ),
+        ),
+    ),
+    Mutant(
+        "an ASGI response is sent under the lock",
+        "fencing/asgi.py",
+        "response.receive, response.send)",
+        "response.receive, send)",
+        OF_BODIES,
+    ),
+    Mutant(
+        "a WSGI request that lost its lock succeeds",
+        "fencing/wsgi.py",
+        "raise self._door.lock_lost(error) from error",
+        "pass",
+        OF_HTTP,
+        promises=("P33",),
+    ),
+    Mutant(
+        "an ASGI request that lost its lock is told that nothing was done",
+        "fencing/asgi.py",
+        "if ran:",
+        "if False:",
+        OF_HTTP,
+        promises=("P33",),
+    ),
+    Mutant(
+        "a slow HTTP handler loses its lock to the idle limit",
+        "fencing/server.py",
+        "unlimited._max_idle_s = None",
+        "pass",
+        of_lost_writer("test_a_slow_http_handler_keeps_the_lock_beyond_the_idle_limit[postgresql]"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "a handler waits for the row that its own request has locked",
+        "fencing/held_row.py",
+        "if name in _names.get(()):",
+        "if False:",
+        OF_HTTP,
+    ),
+    Mutant(
+        "a paused writer keeps the fence by default",
+        LIMITS,
+        "MAX_IDLE_S: Final = 20.0",
+        "MAX_IDLE_S: Final = None",
+        of_lost_writer("test_a_write_has_an_idle_limit_by_default[postgresql]"),
+    ),
+    Mutant(
+        "Check sets no idle limit",
+        SQL,
+        "if self._is_on_postgres(cursor):",
+        "if False:",
+        of_lost_writer("test_a_check_on_postgresql_has_an_idle_limit_by_default"),
+    ),
+    Mutant(
+        "an unknown driver is assumed to be in a transaction",
+        SQL,
+        "            raise\n        return False\n",
+        "            raise\n        return True\n",
+        (suite("tests/fencing/test_postgres.py::test_a_check_outside_a_transaction_is_rejected"),),
+        promises=("P33",),
+    ),
+    Mutant(
+        "an async check outside a transaction is silent",
+        SQL,
+        "if not is_in_transaction(connection):",
+        "if False:",
+        leaving("asyncpg"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "a MySQL check accepts an old snapshot",
+        "fencing/mysql.py",
+        "if not is_current:",
+        "if False:",
+        (
+            suite(
+                "tests/fencing/test_mysql.py::test_a_check_is_rejected_if_its_snapshot_lacks_a_fenced_write"
+            ),
+        ),
+        promises=("P33",),
+    ),
+    Mutant(
+        "SQLAlchemy's later transactions are only checked at their commit",
+        GUARD,
+        "if connection.in_transaction():",
+        "if False:",
+        of_sqlalchemy(
+            "test_each_later_transaction_is_checked_even_if_the_block_ignores_the_error[sqlite-connection-commit]"
+        ),
+        promises=("P33",),
+    ),
+    Mutant(
+        "a session's later transactions are not checked",
+        "fencing/sqlalchemy.py",
+        '"after_begin", on_begin)',
+        '"after_begin", on_begin, once=True)',
+        of_sqlalchemy("test_a_sessions_pending_objects_are_checked[sqlite]"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "an SQLAlchemy block continues in another transaction unnoticed",
+        GUARD,
+        "            self._confirm_transaction()\n",
+        "",
+        of_sqlalchemy("test_a_statement_that_ends_the_transaction_is_reported[sqlite-connection]"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "a rejected SQLAlchemy commit leaves its writes to the pool's next user",
+        GUARD,
+        "self._roll_back(connection)  # after",
+        "pass  # after",
+        of_sqlalchemy("test_a_statement_that_ends_the_transaction_is_reported[sqlite-connection]"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "an SQLAlchemy commit without a response passes for a rejected one",
+        GUARD,
+        "if self._dialect.rejects_commit(error):",
+        "if True:",
+        of_sqlalchemy("test_a_commit_without_a_response_is_an_unknown_outcome[sqlite-connection]"),
+    ),
+    Mutant(
+        "MySQL's idle limit stays in SQLAlchemy's pool",
+        GUARD,
+        "cursor.execute(restore)",
+        "pass",
+        of_sqlalchemy(
+            "test_the_limits_apply_to_each_transaction_and_not_to_the_pools_next_user[connection-stale-mysql]"
+        ),
+    ),
+    Mutant(
+        "MySQL's idle limit ends before SQLAlchemy's commit",
+        GUARD,
+        "            self._confirm_transaction()\n            self._send_commit()\n",
+        "            self._confirm_transaction()\n",
+        of_sqlalchemy("test_mysqls_idle_limit_lasts_until_the_commit[connection-mysql]"),
     ),
 )
