@@ -44,6 +44,8 @@ from incumbent.fencing.turn import WAIT_S, check_wait
 from incumbent.system import callbacks
 from incumbent.system.threads import DaemonExecutor
 
+__all__ = ["Application", "Fenced", "Message", "Receive", "Scope", "Send"]
+
 Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 WAITERS_MAX: Final = 1000

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Iterator
 from contextlib import suppress
 from tempfile import SpooledTemporaryFile
@@ -36,6 +37,7 @@ class Spool:
         self._max_bytes = max_bytes
         self._file = SpooledTemporaryFile(MEMORY_BYTES_MAX)  # noqa: SIM115 - `close` closes it
         self.size = 0
+        weakref.finalize(self, self._file.close)  # WSGI test clients often don't close a response
 
     def expect(self, size: int) -> None:
         """Raises BodyTooLarge if `size` more bytes wouldn't fit."""

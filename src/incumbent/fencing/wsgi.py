@@ -158,7 +158,7 @@ class _Body:
         self._cleanup = cleanup
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._pieces)
+        yield from self._pieces  # a generator keeps this object, and so the request's body, alive
 
     def close(self) -> None:
         self._cleanup.close()
