@@ -37,7 +37,9 @@ class HasToken(Protocol):
     """A term, or anything else with a fencing token."""
 
     @property
-    def token(self) -> int: ...
+    def token(self) -> int:
+        """The fencing token."""
+        ...
 
 
 class Fence:
