@@ -3,7 +3,10 @@
 import json
 from contextlib import contextmanager
 
+import pytest
+
 from incumbent.engines import registry
+from incumbent.errors import EngineUnavailable, OutcomeUnknown
 from incumbent.net.address import show_address
 from tests.cli.operating import command
 from tests.net.ports import free_addresses
@@ -35,6 +38,16 @@ async def expect_separate(url, *groups):
     (words,) = [each["words"] for each in report["findings"] if each["code"] == "separate-servers"]
     listed = " | ".join(sorted(", ".join(sorted(map(show_address, group))) for group in groups))
     assert f"({listed})" in words
+
+
+async def expect_refusal(attempt, *addresses):
+    """The first attempts may only find that a connection was lost."""
+    for _ in range(3):
+        with pytest.raises((EngineUnavailable, OutcomeUnknown)) as raised:
+            await attempt()
+    assert "several servers accept writes" in str(raised.value)
+    for address in addresses:
+        assert hosts(address) in str(raised.value)
 
 
 async def expect_together(url, *, not_compared=()):

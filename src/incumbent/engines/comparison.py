@@ -1,4 +1,4 @@
-"""Finds out for `incumbent doctor` whether the servers in a URL belong together. Ordinary connections never do that.
+"""Finds out whether the servers in a URL belong together, for `incumbent doctor` and for `engines.single_writer`.
 
 An engine collects signs from each server, such as a cluster's ID or the trial sessions that the server knows. Servers that
 share a sign belong together. A server without signs proves nothing, so it is never blamed.
@@ -6,12 +6,12 @@ share a sign belong together. A server without signs proves nothing, so it is ne
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Set
 from typing import Final, TypeAlias, TypeVar
 
 from incumbent.engines.examination import Finding, Severity
-from incumbent.errors import IncumbentError
+from incumbent.errors import EngineUnavailable, IncumbentError
+from incumbent.system.response_timeout import ResponseTimeout
 from incumbent.system.tasks import gather
 
 RESPONSE_TIMEOUT_S: Final = 5.0
@@ -24,7 +24,8 @@ T = TypeVar("T")
 class ServerComparison:
     """Remembers which servers could not be compared, and why. Servers are identified by their names in the URL."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout_s: float | None = None) -> None:
+        self._timeout_s = timeout_s or RESPONSE_TIMEOUT_S
         self._problems: dict[str, str] = {}
 
     async def ask(self, names: Iterable[str], request: Callable[[str], Awaitable[T]]) -> dict[str, T]:
@@ -33,10 +34,10 @@ class ServerComparison:
 
         async def ask_one(name: str) -> None:
             try:
-                async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                async with ResponseTimeout(self._timeout_s):
                     results[name] = await request(name)
             except TimeoutError:
-                self.skip(name, f"no response in {RESPONSE_TIMEOUT_S:g} s")
+                self.skip(name, f"no response in {self._timeout_s:g} s")
             except (IncumbentError, OSError) as error:
                 self.skip(name, str(error))
 
@@ -62,6 +63,13 @@ class ServerComparison:
             words = f"it is unknown whether {name} belongs with the URL's other servers: {reason}"
             found.append(Finding(Severity.INFO, "not-compared", words))
         return found
+
+
+def refuse_separate(findings: Iterable[Finding]) -> None:
+    """Raises EngineUnavailable if a comparison has found separate servers."""
+    for finding in findings:
+        if finding.severity is Severity.FAULT:
+            raise EngineUnavailable(f"not leading while several servers accept writes: {finding.words}")
 
 
 def _groups(signs: Mapping[str, Signs]) -> list[list[str]]:

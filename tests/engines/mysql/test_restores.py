@@ -9,6 +9,7 @@ from incumbent.engines.mysql import store
 from incumbent.errors import EngineUnavailable, IncarnationChanged, OutcomeUnknown
 from tests.engines.leading import lead, opened, until_reached
 from tests.engines.topologies.balancer import balancer
+from tests.net.ports import free_addresses
 from tests.servers.mysql import PRIMARY, REPLICA, mysql
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(120)]
@@ -43,7 +44,7 @@ async def test_with_standby_none_nobody_leads_after_a_loss_of_data_until_the_bum
         assert (await lead(engine))[1].token > claimed.token
 
 
-async def test_a_dump_that_is_being_loaded_meets_neither_a_new_table_nor_new_rows(server, url, engine):
+async def test_a_dump_that_is_being_loaded_meets_neither_a_new_table_nor_any_of_its_keys(server, url, engine):
     session, _ = await lead(engine)
     table, definition, rows = server.dump(url.rpartition("=")[2])
     for statement in (f"DROP TABLE {table}", definition):
@@ -133,12 +134,15 @@ async def test_a_replica_that_replays_statements_has_the_same_rows():
 
 
 async def test_a_client_leaves_a_listed_server_that_lacks_the_table(server, url):
-    with mysql() as unrelated:
-        async with opened(url.replace(server.host(), f"{server.host()},{unrelated.host()}")) as engine:
+    closed = free_addresses("closed")["closed"]
+    with mysql() as unrelated, balancer(server.addresses[PRIMARY]) as first, balancer(closed) as second:
+        async with opened(url.replace(server.host(), f"{first.host},{second.host}")) as engine:
             _, claimed = await lead(engine)
+            first.server, second.server = closed, unrelated.addresses[PRIMARY]
             engine.store.raw.reconnect()
             with pytest.raises(IncarnationChanged, match="never had it"):
                 await engine.claim(claimed.member)
+            first.server, second.server = server.addresses[PRIMARY], closed
             assert await engine.claim(claimed.member) == claimed
 
 

@@ -1,4 +1,4 @@
-"""Checks for `incumbent doctor` that the servers in a URL have one primary, or are one cluster.
+"""Checks that the servers in a URL have one primary, or are one cluster.
 
 Every MariaDB has the same server_id by default, and a copied MySQL the same UUID. So each writable server takes a named lock,
 which needs no privilege and is not replicated. Two hosts that see the same lock are one server.
@@ -7,16 +7,20 @@ which needs no privilege and is not replicated. Two hosts that see the same lock
 from __future__ import annotations
 
 import secrets
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import replace
 from typing import Final
 
-from incumbent.engines.comparison import ServerComparison, Signs
+from incumbent.engines.comparison import ServerComparison, Signs, refuse_separate
 from incumbent.engines.examination import Finding
 from incumbent.engines.inputs import NeverUsed
+from incumbent.engines.mysql.guarantees import MysqlServer
+from incumbent.engines.mysql.pool import MysqlPool
 from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.engines.mysql.store import MysqlStore
 from incumbent.engines.records.model import META, MetaRecord, decoded
+from incumbent.engines.single_writer import SILENT_S
+from incumbent.engines.url import Host
 from incumbent.errors import EngineUnavailable, Unsupported
 
 FIX: Final = "list only one primary and its replicas, and set read_only on every replica and former primary"
@@ -37,13 +41,13 @@ async def compare_servers(settings: MysqlSettings) -> list[Finding]:
         if await _is_replica(store):
             comparison.skip(name, "it is a replica or read-only; check that it follows a server in this URL")
             return False
-        if not _cluster_of(store):
+        if not _cluster_of(store.pool.server):
             await store.pool.run(f"SELECT GET_LOCK('{locks[name]}', 0)")
         return True
 
     async def signs_of(name: str) -> Signs:
         store = stores[name]
-        if cluster := _cluster_of(store):
+        if cluster := _cluster_of(store.pool.server):
             return {cluster}
         seen = {lock for lock in locks.values() if await _is_taken(store, lock)}
         if locks[name] not in seen:
@@ -58,6 +62,26 @@ async def compare_servers(settings: MysqlSettings) -> list[Finding]:
         return comparison.findings(await comparison.ask(primaries, signs_of), FIX)
 
 
+async def refuse_second_writer(settings: MysqlSettings, chosen: Host, server: MysqlServer) -> None:
+    """Raises EngineUnavailable if two listed servers can grant locks. `chosen` has just accepted a login, and is writable."""
+    others = {str(host): host for host in settings.hosts if host != chosen}
+
+    async def log_in(name: str) -> MysqlServer:
+        """Fails on a read-only server."""
+        with closing(MysqlPool(replace(settings, hosts=(others[name],)))) as pool:
+            await pool.run("SELECT 1")
+            return pool.server
+
+    writable = await ServerComparison(SILENT_S).ask(others, log_in)
+    own_cluster = _cluster_of(server)
+    rivals = [
+        others[name]
+        for name, found in writable.items()
+        if not own_cluster or _cluster_of(found) != own_cluster
+    ]
+    refuse_separate(await compare_servers(replace(settings, hosts=(chosen, *rivals))))
+
+
 async def _is_replica(store: MysqlStore) -> bool:
     """Whether it is read-only, or replicates without owning the elections, as one side of a pair does."""
     try:
@@ -66,7 +90,7 @@ async def _is_replica(store: MysqlStore) -> bool:
         if store.pool.read_only_servers:
             return True
         raise
-    if _cluster_of(store):
+    if _cluster_of(store.pool.server):
         return False
     if store.pool.server.variables.get("group_replication_group_name"):
         raise EngineUnavailable("it is not in the majority of its replication group")
@@ -86,14 +110,15 @@ async def _is_replica(store: MysqlStore) -> bool:
         return False
     if await store.applies_a_log():
         return True
-    if meta.uuid:  # MySQL can hide its replication from this user
+    # MySQL can hide its replication from this user. With standby=asynchronous, such a server would take over.
+    if meta.uuid and not store.follows_promotions:
         raise Unsupported("it accepts writes, and has a copy of another server's table; set read_only on it")
     return False
 
 
-def _cluster_of(store: MysqlStore) -> str:
+def _cluster_of(server: MysqlServer) -> str:
     """The ID of its Galera cluster or replication group, or empty."""
-    return store.pool.server.cluster or store.pool.server.group
+    return server.cluster or server.group
 
 
 async def _is_taken(store: MysqlStore, lock: str) -> bool:

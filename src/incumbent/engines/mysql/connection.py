@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import pymysql
 
-from incumbent.engines.mysql.guarantees import VARIABLES, MysqlServer
+from incumbent.engines.mysql.guarantees import RUN_SQL, VARIABLES, MysqlServer
 from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.engines.tls import ClientTls
 from incumbent.engines.url import Host
@@ -64,6 +64,7 @@ class MysqlConnection:
         self.host, self._is_secure = host, is_secure
         self.server = MysqlServer()
         self.identity, self.address, self.ip = "", b"", ""
+        self.run = b""  # changes when the server restarts
         self.hourly_limit = math.inf  # of the account's logins or queries
         self._socket: socket.socket = native.original("socket", "socket")(family)
         self._socket.setblocking(False)
@@ -151,7 +152,8 @@ class MysqlConnection:
                 limits = re.findall(rb"MAX_(?:CONNECTIONS|QUERIES)_PER_HOUR ([1-9]\d*)", account)
                 self.hourly_limit = min(map(int, limits), default=math.inf)
         self.server = MysqlServer(variables, cluster, group)
-        self.identity = self._run(f"SELECT {self.server.identity_sql}").rows[0][0].decode()
+        ((identity, self.run),) = self._run(f"SELECT {self.server.identity_sql}, {RUN_SQL}").rows
+        self.identity = identity.decode()
 
     def _respond(
         self,

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
+from incumbent.engines.mysql.comparison import refuse_second_writer
 from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.engines.mysql.store import MysqlStore
 from incumbent.engines.records.engine import RecordEngine
@@ -14,6 +16,8 @@ from incumbent.errors import EngineUnavailable
 async def open_on_table(settings: MysqlSettings, *, may_create: bool) -> RecordEngine:
     check_url(settings.url)
     store = MysqlStore(settings)
+    if len(settings.hosts) > 1:
+        store.pool.refuse_second_writer = partial(refuse_second_writer, settings)
     engine = RecordEngine(store, settings.url, settings.poll_s)
     try:
         await store.prepare(may_create=may_create)

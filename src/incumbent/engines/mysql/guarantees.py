@@ -13,6 +13,8 @@ CELL_BYTES_MAX: Final = 1024 * 1024
 RECORD_BYTES_MAX: Final = 8 * 1024 * 1024
 STATEMENT_BYTES_MAX: Final = 1024
 """The length of a write, apart from its content."""
+RUN_SQL: Final = "UUID_SHORT() >> 24"
+"""UUID_SHORT is a counter that begins with the server's start time, shifted by 24 bits."""
 _READ_ONLY: Final = ("read_only", "innodb_read_only", "transaction_read_only", "tx_read_only")
 VARIABLES: Final = (
     *_READ_ONLY,

@@ -6,12 +6,12 @@ import asyncio
 import math
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import closing
 from contextvars import Context
 from functools import partial
 from hashlib import blake2b
-from typing import Final
+from typing import Any, Final
 
 from incumbent.engines.call_queue import CallQueue
 from incumbent.engines.mysql.connection import (
@@ -26,6 +26,7 @@ from incumbent.engines.mysql.connection import (
 from incumbent.engines.mysql.guarantees import MysqlServer
 from incumbent.engines.mysql.settings import PORT, MysqlSettings
 from incumbent.engines.renewal_lanes import uses_own_connection
+from incumbent.engines.single_writer import SingleWriter
 from incumbent.engines.url import Host
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed
 from incumbent.net.address import is_loopback
@@ -58,6 +59,8 @@ class MysqlPool:
         self.silent_hosts: set[Host] = set()  # those to which the last attempt to connect failed
         self.read_only_servers: dict[Host, str] = {}  # as of the last attempt to connect
         self.rotates_without_table = False
+        self.single_writer = SingleWriter()
+        self.refuse_second_writer: Callable[[Host, MysqlServer], Coroutine[Any, Any, None]] | None = None
         self._hosts = list(self.settings.hosts)  # in the order in which they are tried
         self._failed_s = Recent[str, float](FAILED_ADDRESSES_MAX)  # the latest to fail is tried last
         self._queues = {False: CallQueue(CONNECTIONS_MAX), True: CallQueue(1)}  # by urgency
@@ -89,6 +92,8 @@ class MysqlPool:
         if urgent and uses_own_connection.get():
             with closing(MysqlPool(self.settings)) as own:
                 own._hosts = self._hosts  # noqa: SLF001  - so that both learn which host has failed
+                own.single_writer = self.single_writer
+                own.refuse_second_writer = self.refuse_second_writer
                 return await own.run(statement, writes_on=writes_on)
         async with self._queues[urgent].turn():
             connection = await self._connections.take(urgent=urgent)
@@ -206,21 +211,38 @@ class MysqlPool:
 
     def drop_connections(self, *, also_urgent: bool = True) -> None:
         """A slow statement must not cost the renewals their connection, because the server may have no other."""
+        self.single_writer.forget()
         self._retired |= {each for each, urgent in self._busy.items() if also_urgent or not urgent}
         for urgent in {False, also_urgent}:
             self._idle[urgent].clear()
 
     def _try_last(self, host: Host) -> None:
         self._hosts.sort(key=lambda each: each == host)
+        self.single_writer.forget()
 
     def _new_pool(self, size: int, idle_s: float) -> ConnectionPool[MysqlConnection]:
         return ConnectionPool(
             partial(self.settings.password.log_in, self._connect),
-            is_usable=lambda connection: connection.is_usable,
+            is_usable=self._is_usable,
             close=MysqlConnection.close,
             idle_max=size,
             idle_s=idle_s,
         )
+
+    def _is_usable(self, connection: MysqlConnection) -> bool:
+        if not (is_usable := connection.is_usable):
+            self.single_writer.forget()
+        return is_usable
+
+    async def _check_single_writer(self, connection: MysqlConnection) -> None:
+        if self.refuse_second_writer is None:
+            return
+        refuse = partial(self.refuse_second_writer, connection.host, connection.server)
+        try:
+            await self.single_writer.check((connection.host, connection.run), refuse)
+        except BaseException:
+            connection.close()
+            raise
 
     async def _connect(self) -> MysqlConnection:
         if self._idle[False].closed:
@@ -245,6 +267,7 @@ class MysqlPool:
             else:
                 self.server = connection.server
                 self.silent_hosts.discard(host)
+                await self._check_single_writer(connection)
                 return connection
         raise min(errors, key=lambda error: isinstance(error, EngineUnavailable))  # a permanent one first
 

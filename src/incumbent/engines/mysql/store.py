@@ -13,7 +13,7 @@ from typing import Final
 from incumbent.engines.api import Guarantees
 from incumbent.engines.inputs import NeverUsed
 from incumbent.engines.known_wait import known_wait
-from incumbent.engines.mysql.guarantees import STATEMENT_BYTES_MAX, MysqlServer
+from incumbent.engines.mysql.guarantees import RUN_SQL, STATEMENT_BYTES_MAX, MysqlServer
 from incumbent.engines.mysql.pool import MysqlPool, read_only
 from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.engines.records.model import META
@@ -42,8 +42,6 @@ COLUMNS: Final = (
     ("content", "longblob", ""),
 )
 _WRITABLE: Final = frozenset({b"0", b"OFF"})
-_RUN: Final = "UUID_SHORT() >> 24"
-"""UUID_SHORT is a counter that begins with the server's start time, shifted by 24 bits."""
 _NOW_MS: Final = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000"
 
 
@@ -166,7 +164,7 @@ class MysqlStore:
             if self.pool.server.variables.get("binlog_format") != "STATEMENT":
                 statement += " AND CONCAT(@@global.read_only) IN ('0', 'OFF')"
                 if record.run is not None:
-                    statement += f" AND {_RUN} = {int(record.run)}"
+                    statement += f" AND {RUN_SQL} = {int(record.run)}"
         return (await self.pool.run(statement, writes_on=server, urgent=urgent)).changed == 1
 
     async def delete(self, server: str, versions: Mapping[bytes, bytes], *, urgent: bool = False) -> int:
@@ -227,6 +225,7 @@ class MysqlStore:
 
     async def close(self) -> None:
         self.pool.close()
+        await self.pool.single_writer.close()
 
     async def _create_again(self) -> bool:
         """Replace a dropped table that this client has written to, unless another listed server may have it."""
@@ -276,7 +275,7 @@ class MysqlStore:
 
 
 def _with_server(rest: str, server: MysqlServer) -> str:
-    state = f"@@global.read_only, @@global.innodb_read_only, {_RUN}, {_NOW_MS}"
+    state = f"@@global.read_only, @@global.innodb_read_only, {RUN_SQL}, {_NOW_MS}"
     return f"SELECT CONCAT_WS(',', {state}, {server.identity_sql}){rest}"
 
 

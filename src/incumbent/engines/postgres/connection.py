@@ -40,7 +40,8 @@ RETIRED_S_MAX: Final = 5.0
 _SUCCEEDED: Final = (ExecStatus.COMMAND_OK, ExecStatus.TUPLES_OK)
 _READ_ONLY: Final = b"default_transaction_read_only"
 _WHO: Final = (
-    b"SELECT pg_backend_pid(), pg_is_in_recovery(), current_setting('default_transaction_read_only')"
+    b"SELECT pg_backend_pid(), pg_is_in_recovery(), current_setting('default_transaction_read_only'), "
+    b"extract(epoch FROM pg_postmaster_start_time()) || ' ' || current_database()"
 )
 _READ_ONLY_SOURCE: Final = b"SELECT source FROM pg_settings WHERE name = 'default_transaction_read_only'"
 _OWN_SOURCES: Final = (b"user", b"database user", b"client", b"session")
@@ -61,6 +62,7 @@ class PostgresConnection:
         self.unreplicated = False  # set to True when a commit stopped waiting for its standby
         self.pooled = False  # behind a connection pool: state of the server session may be lost
         self.follows = False  # the server is a standby
+        self.database = b""  # with the server's start time: the same under every name, and behind a pool
         self.hides_wal = False  # see `without_wal`
         self.rings = False  # `schema` has found that it can use `ringing`
         self.read_only = False  # transactions are read-only by default
@@ -94,7 +96,7 @@ class PostgresConnection:
         try:
             if settings.role is not None:
                 await link._assume(settings.role, settings.schema)
-            ((backend, follows, read_only),) = await link.exchange(
+            ((backend, follows, read_only, database),) = await link.exchange(
                 b"%s; %s" % (_WHO, without_wal.PROBE), b"SELECT 1"
             )
             if read_only == b"on":
@@ -108,6 +110,7 @@ class PostgresConnection:
             raise
         link.pooled, link.follows = backend != b"%d" % connection.info.backend_pid, follows == b"t"
         link.read_only = read_only == b"on"
+        link.database = database or b""
         return link
 
     @property
@@ -224,6 +227,11 @@ class PostgresConnection:
 
     def _take_notifications(self) -> list[tuple[bytes, str]]:
         return [(each.relname, each.extra.decode()) for each in iter(self._connection.pgconn.notifies, None)]
+
+    @property
+    def name(self) -> str:
+        """The host and port that libpq has chosen."""
+        return f"{self._connection.info.host}:{self._connection.info.port}"
 
     @property
     def plain_address(self) -> str:

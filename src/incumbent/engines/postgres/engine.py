@@ -32,6 +32,7 @@ from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.overdue import OverdueMarks
 from incumbent.engines.postgres import overdue, queries
 from incumbent.engines.postgres.batches import BatchingPool
+from incumbent.engines.postgres.comparison import lists_several_hosts, refuse_second_writer
 from incumbent.engines.postgres.functions import WITH_TIMESTAMP, WITH_WRITE_CHECK, WITHOUT_MARKS
 from incumbent.engines.postgres.guarantees import without_timeline
 from incumbent.engines.postgres.history import PostgresHistory
@@ -127,7 +128,8 @@ class PostgresEngine(HasOverdueMarks[bytes]):
     ) -> PostgresEngine:
         """Connect, and create the schema if it is missing. `look`: create nothing. `clock` is for tests."""
         check_url(settings.url)
-        hosts = PostgresHosts(settings)
+        refuse = partial(refuse_second_writer, settings) if lists_several_hosts(settings) else None
+        hosts = PostgresHosts(settings, refuse)
         engine = cls(hosts, BoottimeClock() if clock is None else clock)
         async with short_connection(hosts, engine._calls.keep) as link:
             if look:
@@ -406,6 +408,7 @@ class PostgresEngine(HasOverdueMarks[bytes]):
     def _disconnect(self) -> None:
         self._stop_tasks()
         self._observed.failed()  # without a connection, an outage would go unnoticed
+        self._hosts.single_writer.forget()
         self._wakeups.disconnect()
         self._calls.forget()
         self._renewals.forget()
@@ -420,6 +423,7 @@ class PostgresEngine(HasOverdueMarks[bytes]):
         finally:
             await self._calls.close()
             await self._renewals.close()
+            await self._hosts.single_writer.close()
 
     # --- queries ------------------------------------------------------------------------------------------------
 

@@ -9,15 +9,17 @@ import asyncio
 import os
 import random
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
 import psycopg
 
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.refusals import LoginRejected, translated
 from incumbent.engines.postgres.settings import HostParameters, PostgresSettings
+from incumbent.engines.single_writer import SingleWriter
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed
 from incumbent.net.resolver import resolve
 from incumbent.system.response_timeout import ResponseTimeout
@@ -32,8 +34,14 @@ SHARED_POOL: Final = (
 class PostgresHosts:
     """The servers of one URL. All connections of an engine share it, and so share which server works."""
 
-    def __init__(self, settings: PostgresSettings) -> None:
+    def __init__(
+        self,
+        settings: PostgresSettings,
+        refuse_second_writer: Callable[[str, bytes], Coroutine[Any, Any, None]] | None = None,
+    ) -> None:
         self.settings = settings
+        self.single_writer = SingleWriter()
+        self._refuse_second_writer = refuse_second_writer
         self.generation = 0
         self.hides_wal = False  # on the latest connection
         self.on_lost: Callable[[], object] = bool  # called if the server has closed an idle connection
@@ -56,12 +64,20 @@ class PostgresHosts:
     def suspect(self, place: HostParameters) -> None:
         """Try this server last. A deposed primary may accept connections, and yet never commit."""
         self._suspected = place
+        self.single_writer.forget()
 
     async def connect(self) -> PostgresConnection:
         """Raises EngineUnavailable, and NotAllowed for rejected credentials. Until the first success also InvalidInput."""
         generation = self.generation
         link = await self.settings.password.log_in(self._choose)
         link.generation, self._pooled, self.hides_wal = generation, link.pooled, link.hides_wal
+        if self._refuse_second_writer is not None and not (link.follows or link.retired):
+            refuse = partial(self._refuse_second_writer, link.name, link.database)
+            try:
+                await self.single_writer.check(link.database, refuse)
+            except BaseException:
+                link.drop()
+                raise
         return link
 
     async def _choose(self) -> PostgresConnection:
@@ -90,6 +106,7 @@ class PostgresHosts:
             except (OSError, IncumbentError) as error:
                 if self._worked is None and isinstance(error, NotAllowed | InvalidInput):
                     raise
+                self.single_writer.forget()
                 failure = LoginRejected if isinstance(error, NotAllowed) else failure
                 failures.append(f"{_name(place)}{error}")
             else:
@@ -153,10 +170,22 @@ def _places(settings: PostgresSettings) -> Sequence[HostParameters]:
         for key in ("host", "port", RESOLVED, "service")
     )
     ports = ports * len(hosts) if len(ports) == 1 else ports
-    are_names = all(host[:1].isalnum() and not os.path.isabs(host) for host in hosts)  # noqa: PTH117
+    are_names = all(map(_is_name, hosts))
     if any((*settings.places, *addresses, *service)) or not are_names or len(ports) != len(hosts):
         return settings.places
     return [{"host": host, "port": port or "5432"} for host, port in zip(hosts, ports, strict=True)]
+
+
+def _is_name(host: str) -> bool:
+    return host[:1].isalnum() and not os.path.isabs(host)  # noqa: PTH117
+
+
+async def with_addresses(place: HostParameters) -> HostParameters:
+    """Add all addresses of a host name, for libpq to try in turn. Raises OSError."""
+    if place.get(RESOLVED) or not _is_name(place.get("host", "")):
+        return place
+    addresses = await resolve(place["host"])
+    return {**place, "host": ",".join([place["host"]] * len(addresses)), RESOLVED: ",".join(addresses)}
 
 
 async def _resolve(place: HostParameters) -> list[HostParameters]:

@@ -32,14 +32,19 @@ _COUNTED: Final = re.compile(r"\s*(?:(?:FIRST|ANY)\s+)?(\d+)\s*\((.*)\)\s*", re.
 _NAME: Final = re.compile(r'"((?:[^"]|"")*)"|([^,\s]+)')
 
 
+def split_standby_names(setting: str) -> tuple[int, str]:
+    """Return how many standbys a commit waits for, and their list. `setting` is a `synchronous_standby_names` that is set."""
+    counted = _COUNTED.fullmatch(setting)
+    return (int(counted[1]), counted[2]) if counted else (1, setting)
+
+
 def needs_every_standby(setting: str, connected: Sequence[str]) -> bool:
     """Whether the primary stops committing as soon as any one synchronous standby is promoted.
 
     `setting` is `synchronous_standby_names`, and `connected` has the application names of the standbys. PostgreSQL
     replaces a lost standby with any other that matches the list, and several can share a name.
     """
-    counted = _COUNTED.fullmatch(setting)
-    needed, listed = (int(counted[1]), counted[2]) if counted else (1, setting)
+    needed, listed = split_standby_names(setting)
     names = {(quoted.replace('""', '"') or plain).lower() for quoted, plain in _NAME.findall(listed)}
     matching = sum(max(1, [each.lower() for each in connected].count(name)) for name in names)
     return "*" not in names and 0 < matching <= needed
