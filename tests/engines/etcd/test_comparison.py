@@ -2,9 +2,11 @@
 
 import pytest
 
+from incumbent.errors import IncarnationChanged
 from tests.engines.comparing import expect_separate, expect_together, hosts, other_name, proxied
 from tests.engines.etcd.engines import enable_logins
 from tests.engines.etcd.service import EtcdService
+from tests.engines.leading import lead, opened, until_reached
 from tests.servers.etcd import Etcd, etcd
 
 pytestmark = pytest.mark.slow
@@ -27,6 +29,17 @@ async def test_two_etcds_with_one_cluster_id_are_a_fault_for_an_ordinary_user(tm
                 enable_logins(EtcdService(each), "secret")
             a, b = first.clients["m0"], twin.clients["m0"]
             await expect_separate(f"etcd://app:secret@{hosts(a, b)}/t", [a], [b])
+
+
+async def test_a_client_that_meets_two_cluster_ids_does_not_lead_and_names_both(tmp_path_factory):
+    with etcd(tmp_path_factory.mktemp("a"), 1) as first, etcd(tmp_path_factory.mktemp("b"), 1) as second:
+        a, b = first.clients["m0"], second.clients["m0"]
+        async with opened(url(a, b)) as engine:
+            await lead(engine)
+            first.kill("m0")
+            for _ in range(2):
+                with pytest.raises(IncarnationChanged, match=f"{hosts(a)} and {hosts(b)} are separate etcds"):
+                    await until_reached(lambda: lead(engine, "next"))
 
 
 async def test_members_their_other_names_and_one_that_is_down_are_not_blamed(tmp_path):

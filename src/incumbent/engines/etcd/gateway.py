@@ -236,7 +236,7 @@ class Gateway:
             raise OutcomeUnknown(
                 f"{show_address(endpoint)} did not send a valid etcd response: {error}"
             ) from error
-        self.history.see(mark, header, linearizable=linearizable)
+        self.history.see(mark, header, linearizable=linearizable, endpoint=show_address(endpoint))
         return told
 
     async def _post(self, endpoint: Address, path: str, body: Json, timeout_s: float, token: str) -> Json:

@@ -48,6 +48,8 @@ class EtcdHistory:
     since: int = (
         0  # the revision at which the last restore was noticed: sessions and members from before are over
     )
+    endpoint: str = ""  # of the last answer
+    rivals: tuple[str, ...] = ()  # two endpoints that have reported different cluster ids
     terms: dict[int, int] = field(default_factory=dict)
     former: set[int] = field(default_factory=set)  # ids of the clusters that this one has replaced
 
@@ -59,12 +61,14 @@ class EtcdHistory:
     def mark(self) -> HistoryMark:
         return HistoryMark(self.revision, dict(self.terms), self.incarnation)
 
-    def see(self, mark: HistoryMark, header: AnswerHeader, *, linearizable: bool) -> None:
+    def see(self, mark: HistoryMark, header: AnswerHeader, *, linearizable: bool, endpoint: str = "") -> None:
         """Check the answer to a request that was sent at `mark`. Raises IncarnationChanged.
 
         Low numbers prove a restore only in a linearizable answer. Others may come from a member that lags behind, or is starting.
         """
+        earlier, self.endpoint = self.endpoint, endpoint
         if self.cluster and header.cluster != self.cluster:
+            self.rivals = () if earlier == endpoint else (earlier, endpoint)
             self._replaced(header, f"its cluster id changed from {self.cluster:x} to {header.cluster:x}")
         if linearizable and header.term < mark.terms.get(header.member, 0):
             self._replaced(
@@ -89,6 +93,7 @@ class EtcdHistory:
         self.incarnation = max(self.incarnation, incarnation)
         if incarnation >= self.needs:
             self.needs = 0
+            self.rivals = ()
         self.check()
 
     def check(self) -> None:
@@ -102,6 +107,8 @@ class EtcdHistory:
             if self.needs
             else "its revision was raised, so elections can resume"
         )
+        if self.rivals:
+            remedy += f". But if {' and '.join(self.rivals)} are separate etcds, list only the members of one in the URL"
         return IncarnationChanged(f"this etcd was restored or replaced{why}; {remedy}")
 
     def is_over(self, revision: int) -> bool:

@@ -151,7 +151,9 @@ class EtcdWatches:
                 async for answers in _lines(stream.connection, head):
                     stream.silent_pulses = 0
                     if news := [
-                        event for told in answers for event in self._events_in(told, stream.revision)
+                        event
+                        for told in answers
+                        for event in self._events_in(told, stream.revision, endpoint)
                     ]:
                         stream.revision = news[-1].revision
                         yield news
@@ -172,7 +174,7 @@ class EtcdWatches:
             pulse.cancel()
         await asyncio.gather(*self._pulses.values(), *self._sharing, return_exceptions=True)
 
-    def _events_in(self, told: Json, after: int) -> list[KeyEvent]:
+    def _events_in(self, told: Json, after: int, endpoint: Address) -> list[KeyEvent]:
         """Raises WatchLost when etcd says that this watch has ended."""
         if "error" in told:
             self._over(refusal_of(told))
@@ -181,7 +183,8 @@ class EtcdWatches:
             raise WatchLost("the server did not send a valid etcd response")
         # A member that lags behind may answer with lower revisions. That does not mean that the etcd was restored.
         header = header_of(result)
-        self._gateway.history.see(self._gateway.history.mark(), header, linearizable=False)
+        history = self._gateway.history
+        history.see(history.mark(), header, linearizable=False, endpoint=show_address(endpoint))
         if result.get("canceled"):
             compacted = result.get("compact_revision")
             if compacted is not None:
