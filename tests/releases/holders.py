@@ -1,6 +1,7 @@
 """A holder that only renews on request, for a worker of any release."""
 
 from incumbent.engines import registry
+from incumbent.errors import EngineUnavailable
 from tests.releases.processes import held
 
 sessions = []
@@ -17,3 +18,12 @@ async def hold(url, group, ttl_s):
 async def renew():
     for engine, session in sessions:
         await engine.renew(session)
+
+
+async def try_to_hold(url, group, ttl_s):
+    """Returns why the engine is unavailable, or an empty text."""
+    try:
+        await hold(url, group, ttl_s)
+    except EngineUnavailable as error:
+        return str(error)
+    return ""

@@ -152,6 +152,8 @@ class Roster:
     members: tuple[Entry, ...]
     token: int | None = None
     """The first member's token, once it can claim. None if the group is empty."""
+    wait_s: float = 0.0
+    """For how much longer the engine starts no term, because it may have lost leases. It is only shown to people."""
 
 
 @dataclass(frozen=True, slots=True)

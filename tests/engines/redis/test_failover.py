@@ -20,6 +20,7 @@ from incumbent.engines.redis.settings import RedisSettings
 from incumbent.errors import EngineUnavailable, IncarnationChanged, WatchLost
 from incumbent.net.address import Address
 from tests.engines.leading import lead, opened
+from tests.engines.redis.test_restarts import expire
 from tests.servers.redis import PRIMARY, REPLICA, Redis, redis
 from tests.servers.sentinels import until
 
@@ -81,10 +82,10 @@ async def test_a_candidate_waits_although_the_holder_expired_on_the_new_primary(
     assert isinstance(answer, Waiting)
     server.stop_replication()
     server.promote()
-    server.ask("DEL", holder, name=REPLICA)
+    expire(server, holder, name=REPLICA)
     async with opened(server.url(REPLICA)) as moved:
         assert isinstance(await moved.claim(member), Waiting)  # the session gets one more TTL
-        server.ask("DEL", holder, name=REPLICA)
+        expire(server, holder, name=REPLICA)
         with pytest.raises(EngineUnavailable, match=WAITS):
             await moved.claim(member)
 

@@ -217,6 +217,9 @@ async def test_data_that_went_back_is_refused_until_the_incarnation_is_raised(
             with pytest.raises(IncarnationChanged):
                 await engine.stand(fresh, "second", "r", b"")
             async with opened(url) as newcomer:
+                with pytest.raises(EngineUnavailable, match="New terms start in"):
+                    await lead(newcomer, "early too")
+                server.ask("HDEL", "{incumbent}meta", "wait_until")
                 _, new = await lead(newcomer)
                 assert new.token > claimed.token
             for _ in range(5):
@@ -238,6 +241,7 @@ async def test_the_loss_of_data_in_which_nobody_led_needs_no_bump(tmp_path: Path
                 server.ask("FLUSHALL")
                 with pytest.raises(IncarnationChanged):
                     await lead(aware)
+            server.ask("HDEL", "{incumbent}meta", "wait_until")
             async with opened(url) as newcomer:
                 _, after = await lead(newcomer, "other")
                 assert after.token > claimed.token
@@ -370,7 +374,8 @@ async def test_another_format_is_refused(server: Redis, url: str) -> None:
 
 
 async def test_the_doctor_names_what_is_wrong(tmp_path: Path) -> None:
-    with redis(tmp_path, "--maxmemory-policy", "allkeys-lru", persistent=False, replica=True) as server:
+    cache = ("--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")
+    with redis(tmp_path, *cache, persistent=False, replica=True) as server:
         examination = await registry.examine(server.url())
         assert {finding.code: finding.severity for finding in examination.findings} == {
             "redis-evicts": Severity.FAULT,
@@ -381,7 +386,7 @@ async def test_the_doctor_names_what_is_wrong(tmp_path: Path) -> None:
         assert examination.server == f"{server.version}, 2 servers"
         codes = {finding.code for finding in (await registry.examine(server.url(REPLICA))).findings}
         assert "redis-replica" in codes
-        async with opened(server.url(REPLICA)) as follower:
+        async with opened(f"{server.url(REPLICA)}?accept=advisory") as follower:
             with pytest.raises(EngineUnavailable):
                 await follower.open_session(5.0, "id")
     (tmp_path / "good").mkdir()

@@ -15,7 +15,7 @@ from incumbent.errors import EngineUnavailable, NotAllowed
 from tests.engines.kubernetes.lab import Clock
 from tests.engines.leading import lead, opened, until_reached
 from tests.engines.redis.test_refusals import full_disk
-from tests.engines.redis.test_restarts import server, url  # noqa: F401 - fixtures
+from tests.engines.redis.test_restarts import expire, server, url  # noqa: F401 - fixtures
 from tests.releases import holders
 from tests.releases.processes import worker
 from tests.releases.trees import PREVIOUS, released_env
@@ -50,7 +50,7 @@ async def lab(server, url):  # noqa: F811
 
 async def outage(lab, fault=full_disk, *, seconds=TTL_S, left_s=0):
     """Afterwards the holder's key has `left_s`."""
-    lab.server.ask("EXPIRE", lab.key, str(left_s))
+    expire(lab.server, lab.key, left_s=left_s)
     with fault(lab.server):
         with pytest.raises((EngineUnavailable, NotAllowed, TimeoutError)):
             await asyncio.wait_for(lab.waiter.renew(lab.session), 1)
@@ -92,7 +92,7 @@ async def test_a_dead_holder_is_extended_once_and_then_replaced(lab):
     assert await holders_time_s(lab) == TTL_S
     await outage(lab, left_s=60)
     assert await holders_time_s(lab) == 60
-    lab.server.ask("DEL", lab.key)
+    expire(lab.server, lab.key)
     assert isinstance(await lab.waiter.claim(lab.member), Claimed)
 
 
@@ -146,7 +146,7 @@ async def test_a_holder_that_another_client_has_removed_stays_gone(lab):
 
 async def test_a_client_that_may_only_read_sees_no_dead_holder_after_an_outage(lab):
     lab.server.ask("ACL", "SETUSER", "viewer", "on", "nopass", "~*", "+@all", "-@write")
-    lab.server.ask("DEL", lab.key)
+    expire(lab.server, lab.key)
     async with opened(f"{lab.url}&username=viewer&timeout=2") as viewer:
         viewer._outages.now_ns = lab.clock.now_ns
         with redis_paused_writes(lab.server), pytest.raises(EngineUnavailable):
@@ -168,7 +168,7 @@ def changed_password(lab):
     """The holder's key expires meanwhile."""
     lab.server.ask("ACL", "SETUSER", "app", "resetpass", ">another")
     lab.server.ask("CLIENT", "KILL", "USER", "app")
-    lab.server.ask("DEL", lab.key)
+    expire(lab.server, lab.key)
     yield
     lab.server.ask("ACL", "SETUSER", "app", ">secret")
 
@@ -189,14 +189,14 @@ async def test_a_process_whose_first_login_was_rejected_revives_a_holder(lab, ap
 
 
 async def test_a_client_that_was_denied_a_session_revives_a_holder(lab):
-    lab.server.ask("DEL", lab.key)
+    expire(lab.server, lab.key)
     with redis_revoked_writes(lab.server), pytest.raises(NotAllowed):
         await lab.waiter.open_session(60, "denied")
     assert await holders_time_s(lab) == TTL_S
 
 
 async def test_a_client_that_may_not_list_elections_revives_no_session(lab):
-    lab.server.ask("DEL", lab.key)
+    expire(lab.server, lab.key)
     lab.server.ask("ACL", "SETUSER", "default", "-scan")
     with pytest.raises(NotAllowed):
         await anext(lab.waiter.list_groups())
@@ -204,7 +204,7 @@ async def test_a_client_that_may_not_list_elections_revives_no_session(lab):
 
 
 async def test_a_client_that_noticed_only_the_last_rejection_revives_a_holder(lab):
-    lab.server.ask("DEL", lab.key)
+    expire(lab.server, lab.key)
     with full_disk(lab.server), pytest.raises(EngineUnavailable):
         await lab.waiter.renew(lab.session)
     assert await holders_time_s(lab) == TTL_S
@@ -214,7 +214,7 @@ async def test_a_process_that_failed_to_connect_during_the_outage_revives_a_hold
     impatient = f"{url}&timeout=2"
     async with opened(url) as holder:
         session, _ = await lead(holder, ttl=5)
-        server.ask("DEL", *server.ask("KEYS", "*}s:*"))
+        expire(server)
         with redis_paused_writes(server), pytest.raises(EngineUnavailable):
             await registry.connect(impatient)
         async with opened(impatient):
@@ -224,7 +224,7 @@ async def test_a_process_that_failed_to_connect_during_the_outage_revives_a_hold
 async def test_only_the_first_of_many_clients_revives_sessions_after_one_outage(lab):
     async with AsyncExitStack() as stack:
         first, *others = [await stack.enter_async_context(opened(lab.url)) for _ in range(10)]
-        lab.server.ask("DEL", lab.key)
+        expire(lab.server, lab.key)
         with full_disk(lab.server):
             for engine in (first, *others):
                 with pytest.raises(EngineUnavailable):
@@ -232,7 +232,7 @@ async def test_only_the_first_of_many_clients_revives_sessions_after_one_outage(
         await asyncio.sleep(1)  # more than a request takes, which makes a failure look later
         lab.server.ask("CONFIG", "RESETSTAT")
         assert len((await first.roster("g")).members) == 2
-        lab.server.ask("DEL", lab.key)
+        expire(lab.server, lab.key)
         for engine in others:
             assert len((await engine.roster("g")).members) == 1
     assert re.search(rb"cmdstat_hgetall:calls=(\d+)", lab.server.ask("INFO", "commandstats"))[1] == b"1"
@@ -248,7 +248,7 @@ async def test_no_call_tells_a_holder_during_the_outage_that_it_has_expired(lab,
         "claim": [lab.claimed.member],
         "update": [lab.claimed.member, b"value"],
     }
-    lab.server.ask("DEL", lab.key)
+    expire(lab.server, lab.key)
     with full_disk(lab.server), pytest.raises(EngineUnavailable):
         await getattr(lab.holder, call)(*arguments[call])
     assert await lab.holder.claim(lab.claimed.member) == lab.claimed

@@ -37,6 +37,12 @@ def set_time(engine: RedisEngine, seconds: float) -> None:
     engine._recovery._now_ns = lambda: int(seconds * 1e9)
 
 
+async def lead_after_wait(server: Redis, engine: RedisEngine) -> Claimed:
+    """`set_time` doesn't move the server's clock, by which the stored wait ends."""
+    server.ask("HDEL", "{incumbent}meta", "wait_until")
+    return (await lead(engine))[1]
+
+
 async def expect_waiting(engine: RedisEngine) -> None:
     session = await engine.open_session(60.0, secrets.token_hex(16))
     with pytest.raises(IncarnationChanged, match="for earlier leases to expire"):
@@ -60,7 +66,7 @@ async def test_the_wait_outlasts_the_longest_lease_of_any_process(
         set_time(engine, seconds)
         await expect_waiting(engine)
     set_time(engine, 359)
-    _, after = await lead(engine)
+    after = await lead_after_wait(server, engine)
     assert after.token > before.token
 
 
@@ -81,11 +87,12 @@ async def test_an_idle_client_counts_the_wait_from_the_creation_of_the_new_data(
     backdate_creation(server, age_s)
     set_time(engine, 6000)
     await engine.roster("g")
+    assert (await engine.roster("g")).wait_s == pytest.approx(wait_s, abs=10)
     if wait_s:
         set_time(engine, 6000 + wait_s - 5)
         await expect_waiting(engine)
     set_time(engine, 6000 + wait_s)
-    assert (await lead(engine))[1].token > before.token
+    assert (await lead_after_wait(server, engine)).token > before.token
 
 
 async def test_an_idle_client_counts_from_a_failover_that_followed_the_creation(
@@ -117,10 +124,11 @@ async def test_tokens_rise_although_the_lost_data_was_ahead(
     session = await engine.open_session(60.0, secrets.token_hex(16))
     early = await engine.join(session, "g", "r", b"")
     set_time(engine, 60)
+    server.ask("HDEL", "{incumbent}meta", "wait_until")
     with pytest.raises(IncarnationChanged):
         await engine.claim(early)
     await engine.end_session(session.ref)
-    _, after = await lead(engine)
+    after = await lead_after_wait(server, engine)
     assert after.token > before.token
 
 

@@ -1,6 +1,7 @@
 """Sessions whose keys expire while Redis is down."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -27,21 +28,32 @@ def url(server):
     return f"{server.url()}?accept=advisory"
 
 
-def expire(server, **where):
-    server.ask("DEL", "none", *server.ask("KEYS", "*}s:*", **where), **where)
+def expire(server, *keys, left_s=0, **where):
+    """As if these sessions, or all, had only that much time left. Deleting a key alone would imitate an eviction."""
+    deadline = b"@%d" % ((int(server.ask("TIME", **where)[0]) + left_s) * 1000)
+    for key in keys or [b"{incumbent}" + field for field in session_fields(server, **where)]:
+        server.ask("EXPIRE", key, str(left_s), **where)
+        prefix, _, field = (key.encode() if isinstance(key, str) else key).partition(b"}")
+        if (value := server.ask("HGET", prefix + b"}meta", field, **where)) != b"-1":
+            server.ask("HSET", prefix + b"}meta", field, re.sub(rb"@\d+", deadline, value), **where)
+
+
+def session_fields(server, **where):
+    return [field for field in server.ask("HKEYS", META, **where) if field.startswith(b"s:")]
 
 
 async def restart(server, *, save=True):
-    """As if the server had been down for longer than every TTL."""
+    """As if the server had been down for longer than every TTL. `test_snapshots` covers the wait that this skips."""
     if save:
         server.save()
     server.kill()
     await asyncio.to_thread(server.start)
+    server.ask("HSET", META, "examined", re.search(rb"master_replid:(\w+)", server.ask("INFO"))[1])
     expire(server)
 
 
 def recorded_sessions(server):
-    return sum(field.startswith(b"s:") for field in server.ask("HKEYS", META))
+    return len(session_fields(server))
 
 
 @pytest.mark.parametrize("first", ["renew", "claim", "stand", "roster", "prune", "open"])

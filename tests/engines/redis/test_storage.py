@@ -16,6 +16,7 @@ from incumbent.engines.redis.engine import RedisEngine
 from incumbent.engines.redis.pool import IN_FLIGHT_MAX
 from incumbent.errors import EngineUnavailable, NotAllowed
 from tests.engines.leading import lead, opened
+from tests.engines.redis.test_restarts import expire
 from tests.releases import workloads
 from tests.releases.processes import until, worker
 from tests.releases.trees import PREVIOUS, released_env
@@ -85,7 +86,7 @@ async def test_groups_of_an_expired_session_are_swept_by_other_joins(
     (key,) = (key for key in server.ask("KEYS", "*}s:*") if server.ask("HEXISTS", key, "g:order-0") == b"1")
     for group in server.ask("ZRANGE", "{incumbent}due", "0", "-1"):  # as if the TTL had passed
         server.ask("ZINCRBY", "{incumbent}due", "-600000", group)
-    server.ask("DEL", key)
+    expire(server, key)
 
     async def is_swept() -> bool:
         await turn(engine, living, "sweeper")

@@ -11,6 +11,7 @@ from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
 from incumbent.engines.redis.comparison import compare_servers
 from incumbent.engines.redis.connection import RedisConnection
+from incumbent.engines.redis.eviction import EVICTION_FIX
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
 from incumbent.engines.redis.scripts import LIST, TRIAL, TRIAL_OF_INFO, Script
@@ -166,13 +167,15 @@ def _judge(
             Severity.INFO, "redis-untold",
             f"some of the server's settings cannot be read, so it is unknown whether a restart keeps all writes{unknown}; "
 "grant +info and +config|get and connect without a proxy, or check with the server's operator that "
-"noeviction and appendfsync always are set",
+"appendfsync always is set, and no allkeys-* policy",
         )  # fmt: skip
     if info:
-        yield from _judge_server(info, config, replicas)
+        yield from _judge_server(info, config, replicas, advisory=settings.advisory)
 
 
-def _judge_server(info: dict[str, str], config: dict[str, str], replicas: int) -> Iterator[Finding]:
+def _judge_server(
+    info: dict[str, str], config: dict[str, str], replicas: int, *, advisory: bool
+) -> Iterator[Finding]:
     version = tuple(int(part) for part in re.findall(r"\d+", info.get("redis_version", "0.0"))[:3])
     if "redis_version" in info and version < VERSION_MIN:
         yield Finding(
@@ -181,17 +184,16 @@ def _judge_server(info: dict[str, str], config: dict[str, str], replicas: int) -
     if info.get("role", "master") != "master":
         yield Finding(Severity.FAULT, "redis-replica", "this server is a replica; specify the primary")
     policy = config.get("maxmemory-policy", info.get("maxmemory_policy", "noeviction"))
-    if policy != "noeviction":
+    if policy.startswith("allkeys") and info.get("maxmemory") != "0":
         yield Finding(
-            Severity.FAULT, "redis-evicts",
-            f"maxmemory-policy is {policy}, so the server can evict live sessions when its memory is full; "
-"use noeviction",
+            Severity.WARNING if advisory else Severity.FAULT, "redis-evicts",
+            f"with {policy}, a full server can evict a held lock or a fence; {EVICTION_FIX}",
         )  # fmt: skip
     kept = config.get("appendonly", "no" if info.get("aof_enabled") == "0" else "yes") == "yes"
     if not kept or config.get("appendfsync", "always") != "always":
         yield Finding(
             Severity.WARNING, "redis-forgets",
-            "a restart loses acknowledged writes, and then all terms end and connected clients wait for a TTL; "
+            "a crash loses acknowledged writes, and then all terms end and new ones wait for a TTL; "
             "use appendonly yes and appendfsync always",
         )  # fmt: skip
     if replicas:

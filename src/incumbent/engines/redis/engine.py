@@ -28,10 +28,11 @@ from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.known_wait import known_wait
 from incumbent.engines.quiet import WATCHED_CELLS, may_be_quiet, queue_of_slot
 from incumbent.engines.redis import scripts
+from incumbent.engines.redis.eviction import EVICTION_FIX
 from incumbent.engines.redis.guarantees import guarantees
 from incumbent.engines.redis.outages import RedisOutages
 from incumbent.engines.redis.pool import IN_FLIGHT_MAX, Argument, RedisHeader, RedisPool
-from incumbent.engines.redis.recovery import Recovery
+from incumbent.engines.redis.recovery import DataLoss, Recovery
 from incumbent.engines.redis.replicas import ReplicaCount
 from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
 from incumbent.engines.redis.scripts import Script
@@ -69,6 +70,7 @@ RECONNECT_PARTS: Final = 6
 """A renewal spends at most this fraction of the TTL on a new connection while the old one works."""
 EXPIRED_S: Final = 0.002
 """Wait this much longer than a session's remaining time: the server counts whole milliseconds."""
+_ABOUT_A_LOSS: Final = (scripts.SINCE_EVENT, scripts.SHARE_WAIT)
 
 
 @checked
@@ -122,9 +124,15 @@ class RedisEngine:
     async def open_session(self, ttl: float, request_id: str, *, release_delay: float = 0.0) -> Session:
         session = session_id(request_id)
         lasts_ms = math.ceil((ttl + release_delay) * 1000)
+        accepts_eviction = int(self._settings.advisory)
         said, *rest = await self._extend(
-            ttl, scripts.OPEN, session.hex(), repr(ttl), lasts_ms, " ".join(IN_SCRIPTS)
+            ttl, scripts.OPEN, session.hex(), repr(ttl), lasts_ms, " ".join(IN_SCRIPTS), accepts_eviction
         )
+        if said == b"evicts":
+            raise Unsupported(
+                f"{self._settings.shown}: with {rest[0].decode()}, a full server can evict a held lock; "
+                f"{EVICTION_FIX}. To accept two holders instead, add accept=advisory to the URL"
+            )
         if said == b"ttl":
             raise InvalidInput(
                 "request_id", "was already used for a session with a different ttl", "use a new request id"
@@ -270,7 +278,7 @@ class RedisEngine:
         return bool(removed)
 
     async def roster(self, group: str) -> Roster:
-        head, (changes, may_claim, found) = await self._run(scripts.ROSTER, group, reads=True)
+        head, (changes, may_claim, found, wait_ms) = await self._run(scripts.ROSTER, group, reads=True)
         revisions = [int(text) for text in found[::4]]
         members = tuple(
             Entry(f"{order:x}", order, value, ours=True, expires_in=ms and ms / 1000, is_skippable=bool(mark))
@@ -278,7 +286,7 @@ class RedisEngine:
         )
         token = make_token(head.incarnation, revisions[0]) if may_claim else None
         self._recovery.saw_token(token or 0)
-        return Roster(int(changes), members, token)
+        return Roster(int(changes), members, token, wait_s=max(0, wait_ms) / 1000)
 
     # --- cells ----------------------------------------------------------------------------------------------------
 
@@ -427,24 +435,32 @@ class RedisEngine:
             recovery.check()  # older data may still have the member, and would accept the write
         history, floor = recovery.history, recovery.history.position
         head, answer = await self._outages.run(pool, script, arguments, reads=reads)
-        primary, former_loss = recovery.primary, recovery.loss
+        primary = recovery.primary
         recovery.see(history, floor, head)
         if primary not in ("", recovery.primary):  # some connections may still lead to the old primary
             self._calls.disconnect()
             self._renewals.disconnect()
-        if (
-            (loss := recovery.loss) is not None
-            and loss is not former_loss
-            and script is not scripts.SINCE_EVENT
-        ):
-            with suppress(IncumbentError):  # the wait then counts from now
-                _, (age_ms,) = await self._run(scripts.SINCE_EVENT, reads=True, pool=pool)
-                recovery.count_from_event(loss, age_ms)
+        loss = recovery.loss
+        if loss is not None and loss is not recovery.shared_loss and script not in _ABOUT_A_LOSS:
+            await self._share_wait(loss, pool)
         if guarded_write and answer[0] == b"ok" and recovery.loss is not None:
             raise OutcomeUnknown(f"the cells were written, but may be lost: {recovery.loss.reason}")
         if to_lead:
             recovery.check()
         return head, answer
+
+    async def _share_wait(self, loss: DataLoss, pool: RedisPool) -> None:
+        """Make every process wait as long as this one. After an error, the next call tries again."""
+        recovery = self._recovery
+        with suppress(IncumbentError):  # the wait then counts from when the loss was noticed
+            _, (age_ms,) = await self._run(scripts.SINCE_EVENT, reads=True, pool=pool)
+            recovery.count_from_event(loss, age_ms)
+        if (counted := recovery.loss) is None:
+            return
+        with suppress(IncumbentError):
+            if (left_ms := recovery.left_ms(counted)) > 0:
+                await self._run(scripts.SHARE_WAIT, counted.incarnation, left_ms, reads=True, pool=pool)
+            recovery.shared_loss = counted
 
     def _stands(self, member: Member, head: RedisHeader, answer: list[Any], since: int) -> Claimed | Waiting:
         token = make_token(head.incarnation, member.revision)
@@ -469,7 +485,7 @@ class RedisEngine:
     def _waits(self, left_ms: int) -> EngineUnavailable:
         return known_wait(
             EngineUnavailable(
-                f"{self._settings.shown}: Redis has failed over, and may have lost leases. "
+                f"{self._settings.shown}: Redis has failed over, restarted or lost data, and may have lost leases. "
                 f"New terms start in {math.ceil(left_ms / 1000)} s, when those have expired"
             ),
             left_ms / 1000,

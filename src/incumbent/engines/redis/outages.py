@@ -11,7 +11,7 @@ session isn't extended again until it was renewed or has expired, and its waiter
 working server.
 
 Callers that each have a bad connection could still revive a dead session in turn. So its field in `meta`, which outlasts its
-key, ends with the number of revivals since it was last known to renew. A holder of an earlier release doesn't reset that
+key, has the number of revivals since it was last known to renew. A holder of an earlier release doesn't reset that
 number, but the next script that finds its key without the flag `revived` does: a revival, or the claim of a waiter.
 """
 
@@ -60,6 +60,7 @@ local function revive_after_outage()
         local field, revivals = revivals_of(name)
         if revivals >= {OUTAGES_MAX} then return end
         call('HSET', KEYS[1], name, field .. ' ' .. revivals + 1)
+        record_deadline(name, lasts)
         if call('PEXPIRE', P .. name, lasts) == 1 then return call('HSET', P .. name, 'revived', 1) end
         create_again(name, ttl, lasts, opened_in)
         created[name] = true

@@ -3,7 +3,8 @@
 The server has forgotten sessions whose holders may still be leading. So the client waits for the longest lease that it
 knew of, counted from the loss, and then makes the server continue above the highest token that it has seen. Raising the incarnation ends the wait.
 
-This needs a client that saw the lost data. For all others, the scripts notice a failover and start no term for a while.
+This needs a client that saw the lost data. It stores its wait on the server, where the scripts apply it to all others. They also
+start a wait by themselves after a failover, or a restart from a snapshot.
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ class Recovery:
     def __init__(self, shown_url: str) -> None:
         self.history = History()  # of the data since the last loss
         self.loss: DataLoss | None = None  # set until this client may lead again
+        self.shared_loss: DataLoss | None = None  # the latest one whose wait the server has stored
         self.highest_token = 0
         self.primary = ""  # as of the last answer
         self._restarted_us = self._seen_ns = 0
@@ -55,6 +57,9 @@ class Recovery:
     @property
     def has_waited(self) -> bool:
         return self.loss is not None and self._now_ns() >= self.loss.until_ns
+
+    def left_ms(self, loss: DataLoss) -> int:
+        return (loss.until_ns - self._now_ns()) // 1_000_000
 
     def saw_session(self, lasts_ms: int) -> None:
         self._own_ms = max(self._own_ms, lasts_ms)

@@ -77,6 +77,7 @@ class StatementCode(StrEnum):
     NO_CANDIDATES = "no_candidates"  #: The queue is empty.
     NOBODY_MAY = "nobody_may"  #: All candidates are drained or not eligible.
     PAUSED = "paused"  #: The election is paused.
+    WAITING = "waiting"  #: Redis or MySQL may have lost leases, and starts no term until they have expired.
     NO_PROOF = "no_proof"  #: The first candidate has no token. It is about to lead, or there was a restore.
     DRAINED = "drained"  #: A candidate or a host is drained.
     INELIGIBLE = "ineligible"  #: A candidate is not eligible.
@@ -118,6 +119,7 @@ def explain(
     may_idle: bool = False,
     is_lock: bool = False,
     held_since_ms: int | None = None,
+    wait_s: float = 0.0,
 ) -> tuple[Statement, ...]:
     """Return the statements, the most important first. `summary.explain_election` works out the keyword arguments.
 
@@ -138,6 +140,8 @@ def explain(
     if held_since_ms is not None:
         held = describe_duration(max(0, now_ms - held_since_ms))
         state.insert(1, Statement(StatementCode.HELD, f"{queue[0].candidate} has held it for {held}."))
+    if wait_s > 0:
+        state.insert(0 if leader is None else len(state), _waiting(wait_s))
     if leader is not None or not queue:
         state += _paused(control, has_leader=leader is not None, has_jobs=bool(jobs))
     state += _last_runs(jobs)
@@ -291,6 +295,14 @@ def _why_nobody(
             f"There is no leader: {name} is first, but is drained or not eligible. Undrain a candidate, or start "
             "one that is eligible.",
         )
+
+
+def _waiting(wait_s: float) -> Statement:
+    return Statement(
+        StatementCode.WAITING,
+        f"No new term starts for another {describe_duration(round(wait_s * 1000))}. The engine has restarted, failed over or "
+        "lost data, so it waits until any lease that it has forgotten has expired.",
+    )
 
 
 def _paused(control: Control, *, has_leader: bool = False, has_jobs: bool = False) -> Iterator[Statement]:

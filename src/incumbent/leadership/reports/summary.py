@@ -184,6 +184,7 @@ def _explain(
         may_idle=may_idle(kind, records, values),
         is_lock=kind in _OFTEN_EMPTY,
         held_since_ms=held_since_ms,
+        wait_s=roster.wait_s,
     )
 
 

@@ -13,12 +13,17 @@ below. A number in parentheses is the release that added a field, and earlier re
         longest_until                       when that session expires, in ms
         replid, epoch (0.4.0)               the signs that revealed the last failover
         inherited (0.4.0)                   the revision that the new primary began with
-        noticed (0.4.0)                     when that failover was recorded
-        wait_until (0.4.0)                  no term starts before this time, in ms
+        noticed (0.4.0)                     when that failover was recorded, or the server started from a snapshot (0.9.0)
+        wait_until (0.4.0)                  no term starts before this time, in ms. Since 0.9.0, a restart from a snapshot and
+                                            a client that has noticed a loss of data set it too, and earlier releases obey it
+        examined (0.9.0)                    the last `run` that was checked for a snapshot. Earlier releases update only `run`
         run (0.5.0)                         the replication ID, which reveals a restart
         restart (0.5.0)                     when the last restart was noticed, and the revision then
-        s:<id> (0.5.0)                      what `revive` needs to create that session's key again. It can end with the
-                                            number of revivals (0.8.0): see `engines.redis.outages`
+        s:<id> (0.5.0)                      what `revive` needs to create that session's key again. The number of
+                                            revivals can follow (0.8.0): see `engines.redis.outages`. Then come "@<ms>", when
+                                            the key expires, and "bell" if it has one (0.9.0). A key that is missing before
+                                            that time was evicted, and is restored. Earlier releases take it for expired, and
+                                            drop both words when they count a revival
         swept (0.5.0)                       when those fields of expired sessions were last deleted, in ms
         outage_from, outage_until (0.7.0)   the last outage after which sessions were revived, in ms
     {ns}s:<id>      hash of a session. The server expires the key, which ends all of the session's memberships together.
@@ -75,7 +80,15 @@ from incumbent.engines.redis.scripts.prelude import (
     QUIET_CHANNEL,
     Script,
 )
-from incumbent.engines.redis.scripts.server import BUMP, HELLO, RESUME, SINCE_EVENT, TRIAL, TRIAL_OF_INFO
+from incumbent.engines.redis.scripts.server import (
+    BUMP,
+    HELLO,
+    RESUME,
+    SHARE_WAIT,
+    SINCE_EVENT,
+    TRIAL,
+    TRIAL_OF_INFO,
+)
 from incumbent.engines.redis.scripts.sessions import DROPPED_MAX, END, EVERY_GROUP, LEAVE_OTHERS, OPEN, RENEW
 
 __all__ = [
@@ -103,6 +116,7 @@ __all__ = [
     "RENEW",
     "RESUME",
     "ROSTER",
+    "SHARE_WAIT",
     "SINCE_EVENT",
     "STAND",
     "TRIAL",

@@ -12,6 +12,7 @@ _JOIN: Final = f"""
 local lasts
 local function found(session, group, since)
     revive()
+    undo_eviction('s:' .. session)
     local fields = call('HMGET', P .. 's:' .. session, 'incarnation', 'g:' .. group, 'l:' .. group, 'left', 'lasts')
     if not fields[1] then
         -- Its client will stop renewing. In an outage of writes this fails instead, and the session can still be revived
@@ -27,7 +28,9 @@ end
 local function sweep(time)
     if math.abs(time - meta[13]) > {SWEEP_EVERY_MS} then
         call('HSET', KEYS[1], 'swept', time)
-        sessions(function(name) if call('PTTL', P .. name) == -2 then call('HDEL', KEYS[1], name) end end)
+        sessions(function(name)
+            if call('PTTL', P .. name) == -2 and time_left(name, time) <= 0 then call('HDEL', KEYS[1], name) end
+        end)
     end
     for _ = 1, SWEPT_MAX do
         local due = call('ZRANGE', P .. 'due', 0, 0, 'WITHSCORES')
@@ -167,8 +170,9 @@ return answer(1)
 # group. Also works for a user who may not write, and on a server that cannot write now
 ROSTER: Final = with_prelude(
     """
-local group, found, may, attempt = ARGV[2], {}, 0, revive
-revive = function() pcall(attempt) end
+local group, found, may = ARGV[2], {}, 0
+local function if_possible(write) return function(...) pcall(write, ...) end end
+revive, undo_eviction = if_possible(revive), if_possible(undo_eviction)
 for _, entry in ipairs(call('ZRANGE', P .. 'm:' .. group, 0, -1)) do
     if lives(group, entry) then
         if #found == 0 and current(entry) then may = 1 end
@@ -178,7 +182,7 @@ for _, entry in ipairs(call('ZRANGE', P .. 'm:' .. group, 0, -1)) do
         table.insert(found, is_skippable(group, entry) or false)
     end
 end
-return answer(changes(group), may, found)
+return answer(changes(group), may, found, meta[9] == '0' and 0 or meta[9] - math.floor(now() / 1000))
 """,
     "gmv",
 )

@@ -6,7 +6,7 @@ Sentinel epoch. So the arguments that are listed above each script begin at ARGV
 The prelude reads `meta`, and then defines its functions in this order:
 
     answer to now           the response with its header, numbers as text, and the time
-    sessions to waits       restarts and failovers
+    sessions to waits       evictions, restarts and failovers
     moved to mark           counting changes, deleting empty groups, and recording that a session has left a group
     lives                   whether an entry of a queue is still a member
     publish_to to ring      waking every listener, or one waiter
@@ -29,7 +29,8 @@ MARKS_MAX: Final = 256
 SWEPT_MAX: Final = 4
 """Groups that one join checks for expired sessions. More than one, so that they are deleted faster than they are created."""
 FAILOVER_MARGIN_MS: Final = 2000
-"""Added to the wait after a failover, because a holder can renew on the old primary until it next hears from the Sentinels."""
+"""Added to the wait after a failover, because a holder can renew on the old primary until it next hears from the Sentinels.
+After a restart, it covers the rounding of the server's uptime."""
 QUIET_CHANNEL: Final = "quiet"
 """Carries the changes of `engines.quiet`, for `watch_groups`. It is named like a session's channel, and needs the same permission."""
 PRELUDE: Final = (
@@ -39,7 +40,7 @@ PRELUDE: Final = (
 local P = string.sub(KEYS[1], 1, -5)
 local call = redis.call
 local meta = call('HMGET', KEYS[1], 'uuid', 'format', 'incarnation', 'revision', 'longest',
-    'inherited', 'replid', 'epoch', 'wait_until', 'floor', 'forgotten', 'restart', 'swept', 'run')
+    'inherited', 'replid', 'epoch', 'wait_until', 'floor', 'forgotten', 'restart', 'swept', 'run', 'examined')
 local fresh = not meta[1]
 if fresh then meta[1], meta[2] = string.sub(ARGV[1], 1, 32), '1' end
 for at = 3, 13 do meta[at] = meta[at] or '0' end
@@ -58,15 +59,25 @@ local function sessions(act)
         if string.sub(fields[at], 1, 2) == 's:' then act(fields[at], string.match(fields[at + 1], '(%S+) (%S+) (%S+)')) end
     end
 end
-local function revivals_of(name)  -- returns a session's field without that number, and the number
-    local field, revivals = string.match(call('HGET', KEYS[1], name) or '', '(%S+ %S+ %S+) ?(%d*)')
-    return field, tonumber(revivals or '') or 0
+local function revivals_of(name)  -- returns the parts of a session's field before that number, the number, and the rest
+    local field, revivals, rest = string.match(call('HGET', KEYS[1], name) or '', '(%S+ %S+ %S+) ?(%d*) ?(.*)')
+    return field, tonumber(revivals or '') or 0, rest
+end
+local function record_deadline(name, lasts)  -- in `meta`, which has no TTL, so that no volatile-* policy evicts it
+    local field, revivals = revivals_of(name)
+    if not field then return end
+    if revivals > 0 then field = field .. ' ' .. revivals end
+    local bell = call('HGET', P .. name, 'bell') and ' bell' or ''
+    call('HSET', KEYS[1], name, field .. ' @' .. math.floor(now() / 1000) + lasts .. bell)
+end
+local function time_left(name, time)  -- by the recorded deadline, in ms
+    return (string.match(call('HGET', KEYS[1], name) or '', '@(%d+)') or 0) - time
 end
 local function forget_revivals(name)  -- if the session has been renewed since the last one
-    local field, revivals = revivals_of(name)
+    local field, revivals, rest = revivals_of(name)
     if revivals == 0 then return end
     local key = call('HMGET', P .. name, 'ttl', 'revived')
-    if key[1] and not key[2] then redis.pcall('HSET', KEYS[1], name, field) end
+    if key[1] and not key[2] then redis.pcall('HSET', KEYS[1], name, rest == '' and field or field .. ' ' .. rest) end
 end
 local function create_again(name, ttl, lasts, opened_in)
     call('HSET', P .. name, 'ttl', ttl, 'lasts', lasts, 'incarnation', opened_in, 'left', meta[4], 'revived', 1)
@@ -79,6 +90,22 @@ local function restore_members(revived)  -- of these sessions. Reads every group
             if revived['s:' .. session] then call('HSET', P .. 's:' .. session, 'g:' .. group, revision) end
         end
     end
+end
+local function undo_eviction(needed)  -- of this session. Restores the others too, because that reads every group only once
+    if ARGV.importing or call('PTTL', P .. needed) ~= -2 then return end
+    local time = math.floor(now() / 1000)
+    if time_left(needed, time) <= 0 then return end
+    local restored = {}
+    sessions(function(name, ttl, lasts, opened_in)
+        local left = time_left(name, time)
+        if left <= 0 or call('PTTL', P .. name) ~= -2 then return end
+        call('PEXPIRE', P .. name, left)  -- fails without that permission, and allows further writes if the memory is full
+        call('HSET', P .. name, 'ttl', ttl, 'lasts', lasts, 'incarnation', opened_in, 'left', meta[4])
+        call('PEXPIRE', P .. name, left)
+        if string.find(call('HGET', KEYS[1], name), ' bell', 1, true) then call('HSET', P .. name, 'bell', 1) end
+        restored[name] = true
+    end)
+    restore_members(restored)
 end
 local replication, replid, run, noticed
 local function revive()  -- after a restart, gives a new TTL to each session that no script has removed
@@ -98,16 +125,15 @@ local function revive()  -- after a restart, gives a new TTL to each session tha
     sessions(function(name, ttl, lasts, opened_in)
         -- If release 0.4.0 has recorded this failover, it may also have removed members whose terms are still valid
         if call('PEXPIRE', P .. name, lasts) == 0 and replid ~= meta[7] then create_again(name, ttl, lasts, opened_in) end
+        if call('PTTL', P .. name) ~= -2 then record_deadline(name, lasts) end
         revived[name] = call('HGET', P .. name, 'revived') or nil
     end)
     restore_members(revived)
     meta[12] = now() .. ' ' .. meta[4]
     call('HSET', KEYS[1], 'run', run, 'restart', meta[12])
 end
-local function notice(lasts)  -- records a failover, before the first change on the new primary
-    if noticed then return end
-    revive()
-    noticed, replid = true, replid or meta[7]
+local function notice_failover(lasts)
+    replid = replid or meta[7]
     -- Only a higher epoch counts, or clients of Sentinels that disagree would restart the wait again and again
     local epoch = string.match(ARGV[1], '^%d+', 33) or '0'
     if tonumber(epoch) < tonumber(meta[8]) then epoch = meta[8] end
@@ -118,7 +144,33 @@ local function notice(lasts)  -- records a failover, before the first change on 
     meta[9] = math.max(meta[9], time + math.max(meta[5], lasts or 0) + FAILOVER_MARGIN_MS)
     call('HSET', KEYS[1], 'inherited', meta[6], 'replid', replid, 'epoch', epoch, 'noticed', time, 'wait_until', meta[9])
 end
-local function waits(session)  -- for leases that the new primary may not know of. Returns the remaining ms, or false
+local function delay_terms(since, to)  -- both in ms. It never shortens a wait
+    meta[9] = math.max(meta[9], to)
+    call('HSET', KEYS[1], 'noticed', math.max(call('HGET', KEYS[1], 'noticed') or 0, since), 'wait_until', meta[9])
+end
+local function notice_snapshot(lasts)  -- a snapshot lacks the leases that were granted after it was taken
+    if not run or run == meta[15] then return end
+    local function read(section, name)
+        local info = redis.pcall('INFO', section)
+        return type(info) == 'string' and string.match(info, '\\n' .. name .. ':(%d+)')
+    end
+    -- Before Redis 7, only our own data shows that the server has loaded anything
+    local loaded = read('persistence', 'rdb_last_load_keys_loaded') or meta[12]
+    local uptime = read('server', 'uptime_in_seconds')
+    if uptime and loaded ~= '0' and read('persistence', 'aof_enabled') == '0' then
+        local started = math.floor(now() / 1000) - uptime * 1000
+        delay_terms(started, started + math.max(meta[5], lasts or 0) + FAILOVER_MARGIN_MS)
+    end
+    call('HSET', KEYS[1], 'examined', run)
+end
+local function notice(lasts)  -- records a failover or a restart, before the first change on that server
+    if noticed then return end
+    revive()
+    noticed = true
+    notice_failover(lasts)
+    notice_snapshot(lasts)
+end
+local function waits(session)  -- for leases that the server may not know of. Returns the remaining ms, or false
     notice()
     if meta[9] == '0' then return false end
     -- The replica may have missed every session, so the caller's own TTL counts too
@@ -166,7 +218,7 @@ local function mark(key, group)
 end
 local function lives(group, entry)
     local key, field = P .. 's:' .. string.sub(entry, 21), 'g:' .. group
-    local revision = call('HGET', key, field) or revive() or call('HGET', key, field)
+    local revision = call('HGET', key, field) or revive() or undo_eviction('s:' .. string.sub(entry, 21)) or call('HGET', key, field)
     return revision and pad(revision) == string.sub(entry, 1, 19)
 end
 local function publish_to(session, message)  -- the permissions of earlier releases only cover the common channel

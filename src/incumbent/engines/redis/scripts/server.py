@@ -32,6 +32,15 @@ return answer(math.floor(now() / 1000 - latest))
     alone=True,
 )
 
+# The incarnation before a loss of data, and the ms for which the client still waits. A bump since then has ended the wait
+SHARE_WAIT: Final = with_prelude(
+    """
+if tonumber(incarnation) <= tonumber(ARGV[2]) then delay_terms(0, math.floor(now() / 1000) + ARGV[3]) end
+return answer('ok')
+""",
+    alone=True,
+)
+
 # The highest incarnation and join revision that the client saw before the server lost data
 RESUME: Final = with_prelude(
     """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from incumbent.engines.redis.eviction import EVICTION_CHECK
 from incumbent.engines.redis.scripts.prelude import PERMISSION_CHECK, with_prelude
 
 DROPPED_MAX: Final = 1000
@@ -13,9 +14,11 @@ EVERY_GROUP: Final = "incumbent: every group"
 """Published in place of those other members' groups. Releases up to 0.3.0 take it for the name of a group."""
 _EXTEND: Final = """
 revive()
+undo_eviction('s:' .. ARGV[2])
 local function extend(key, lasts)
     local time, known = math.floor(now() / 1000), call('HGET', KEYS[1], 'longest_until') or 0
     call('PEXPIRE', key, lasts)
+    record_deadline('s:' .. ARGV[2], lasts)
     notice(lasts)
     if tonumber(lasts) >= tonumber(meta[5]) or tonumber(known) < time then
         meta[5] = lasts
@@ -28,10 +31,11 @@ local function replicas()  -- after notice(): how many are up to date, or -1 if 
 end
 """
 
-# session, ttl, lasts, and the commands that a session needs. The first PEXPIRE finds no key: it fails if the user lacks that right,
-# before there is a session that never expires
+# session, ttl, lasts, the commands that a session needs, and '1' to accept a server that evicts any key. The first PEXPIRE finds
+# no key: it fails if the user lacks that right, before there is a session that never expires
 OPEN: Final = with_prelude(
     PERMISSION_CHECK
+    + EVICTION_CHECK
     + _EXTEND
     + """
 local key = KEYS[2]
@@ -42,12 +46,15 @@ if ttl then
 else
     local missing = lacks(ARGV[5])
     if missing then return answer('right', missing) end
+    local policy = ARGV[6] ~= '1' and policy_that_evicts_any_key()
+    if policy then return answer('evicts', policy) end
     notice(ARGV[4])
     moved()
     extend(key, ARGV[4])
     call('HSET', key, 'ttl', ARGV[3], 'lasts', ARGV[4], 'incarnation', incarnation)
+    call('HSET', KEYS[1], 's:' .. ARGV[2], ARGV[3] .. ' ' .. ARGV[4] .. ' ' .. incarnation)
     if run then
-        call('HSET', KEYS[1], 'run', run, 's:' .. ARGV[2], ARGV[3] .. ' ' .. ARGV[4] .. ' ' .. incarnation)
+        call('HSET', KEYS[1], 'run', run)
         if publish_to(ARGV[2], '') then call('HSET', key, 'bell', 1) end
     end
 end
@@ -85,6 +92,7 @@ _DROP_MEMBERS: Final = (
     f"local DROPPED_MAX, EVERY_GROUP = {DROPPED_MAX}, '{EVERY_GROUP}'"
     """
 revive()
+undo_eviction('s:' .. ARGV[2])
 local function drop_members(kept)  -- of the session, outside these groups. Returns true if it has reached the limit
     local fields, dropped = call('HGETALL', KEYS[2]), 0
     for at = 1, #fields, 2 do
