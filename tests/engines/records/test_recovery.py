@@ -191,14 +191,69 @@ async def test_clients_that_saw_lost_data_wait_for_its_leases_and_continue_above
     world.server.records = backups.get(lost, {})
     if "newcomer" in lost:
         await lead(world.engine(), ttl=5)
-    for engine, (session, _) in zip(engines, terms, strict=True):
-        with pytest.raises(IncarnationChanged) as raised:
+    with pytest.raises(IncarnationChanged) as raised:
+        await engines[0].renew(terms[0][0])
+    assert is_known_wait(raised.value)
+    for engine, (session, _) in zip(engines[1:], terms[1:], strict=True):
+        with pytest.raises((IncarnationChanged, SessionGone)):  # the first may have begun a new epoch
             await engine.renew(session)
-        assert is_known_wait(raised.value)
     assert not any(await asyncio.gather(*(next_token(engine, within_s=19) for engine in engines)))
     tokens = await asyncio.gather(*(next_token(engine, f"next {n}", 8) for n, engine in enumerate(engines)))
     assert min(tokens) > max(claimed.token for _, claimed in terms)
     assert stored_meta(world).era == (1, 2)
+
+
+@pytest.mark.parametrize("address", [b"primary", b""], ids=["plain", "standby=none"])
+@pytest.mark.parametrize("lost", ["everything", "session", "renewal"])
+@pytest.mark.parametrize("call", ["renew", "claim"])
+@simulated
+async def test_a_newcomer_waits_as_soon_as_another_client_has_noticed_a_loss(world, address, lost, call):
+    """P31: that client makes no further request."""
+    world.server.address = address
+    await lead(earlier := world.engine(), "earlier", ttl=5)
+    await earlier.close()
+    backups = {"session": dict(world.server.records)}
+    session, claimed = await lead(engine := world.engine(), ttl=20)
+    backups["renewal"] = dict(world.server.records)
+    await engine.renew(session)
+    world.server.records = backups.get(lost, {})
+    with pytest.raises(IncarnationChanged):
+        await (engine.renew(session) if call == "renew" else engine.claim(claimed.member))
+    await engine.close()
+    newcomer = world.engine()
+    assert await next_token(newcomer, within_s=19) is None
+    assert 0 < (await newcomer.roster("g")).wait_s <= 1
+    assert await next_token(newcomer, within_s=3)
+    assert (await newcomer.roster("g")).wait_s == 0
+    assert not any(key.startswith(model.LOSSES) for key in world.server.records)
+
+
+@pytest.mark.parametrize("has_newcomer", [False, True])
+@simulated
+async def test_a_client_that_knew_only_short_leases_does_not_shorten_the_wait(world, has_newcomer):
+    short, _, _ = await started(world, ttl=1)
+    session, _ = await lead(long := world.engine(), "long", ttl=40)
+    world.server.records = {}
+    with pytest.raises(IncarnationChanged):
+        await long.renew(session)
+    await long.close()
+    if has_newcomer:
+        assert await next_token(world.engine(), within_s=1) is None
+    assert await next_token(short, within_s=38) is None
+    assert await next_token(short)
+
+
+@simulated
+async def test_a_loss_that_was_noticed_long_ago_delays_no_newcomer(world):
+    engine, session, _ = await started(world)
+    world.server.records = {}
+    for _ in range(3):
+        with pytest.raises(IncarnationChanged):
+            await engine.renew(session)
+    assert [key[:2] for key in world.server.records] == [model.LOSSES]
+    await engine.close()
+    await asyncio.sleep(11)
+    assert await next_token(world.engine(), within_s=1)
 
 
 @simulated
@@ -216,9 +271,9 @@ async def test_a_response_from_before_the_recovery_confirms_nothing(world):
     backup = dict(world.server.records)
     await engine.renew(session)
     world.server.records = backup
+    early = await engine.store.read()
     with pytest.raises(IncarnationChanged):
         await engine.renew(session)
-    early = await engine.store.read()
     assert await next_token(engine)
     with pytest.raises(IncarnationChanged):
         engine.store.check(early.view)

@@ -169,6 +169,7 @@ class RecordEngine(HasOverdueMarks[bytes]):
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         """A first member stays first. Its session is read after the group, so it was alive when the member was first."""
         stored, live = await self._without_ended(member.group, lambda it: it.near(member.revision), member)
+        await self.store.share_loss(stored.view)
         self.store.check(stored.view)
         group = stored.group
         if (mine := group.find(member)) is None:
@@ -232,7 +233,9 @@ class RecordEngine(HasOverdueMarks[bytes]):
             for p in places
         )
         token = make_token(live[places[0].session].record.era[0], places[0].revision) if places else None
-        return Roster(self._poller.cursor(stored, places), entries, token)
+        return Roster(
+            self._poller.cursor(stored, places), entries, token, self.store.wait_left_s(stored.view)
+        )
 
     async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
         if not isinstance(after, PollCursor) or after.group != group:

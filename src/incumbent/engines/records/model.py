@@ -1,4 +1,4 @@
-"""The three kinds of record, their keys, and the changes of a group. PURE.
+"""The four kinds of record, their keys, and the changes of a group. PURE.
 
 These are stored data: a change that earlier releases can't ignore needs a new FORMAT.
 """
@@ -21,6 +21,7 @@ FORMAT: Final = 1
 META: Final = b"meta"
 SESSIONS: Final = b"s/"
 GROUPS: Final = b"g/"
+LOSSES: Final = b"l/"
 NAME_BYTES_IN_KEY: Final = 128
 REQUEST_BYTES: Final = 10
 """The part of a session's ID that comes from the request. The rest is random, so that an ended session never returns."""
@@ -56,6 +57,17 @@ class MetaRecord(Struct, frozen=True):
     @property
     def era(self) -> Era:
         return self.incarnation, self.epoch
+
+
+class LossRecord(Struct, frozen=True):
+    """Asks whoever creates the meta record to wait for earlier leases, since release 0.9.0. Earlier releases never read it.
+
+    A client that finds the table emptied can't create that record immediately, because a dump may be about to insert it.
+    The key is random for the same reason.
+    """
+
+    wait_ns: int
+    noticed_ms: int
 
 
 class SessionRecord(Struct, frozen=True):

@@ -5,7 +5,8 @@ read that passed these checks.
 
 A client detects a restore if the meta record, one of its sessions or a group that it changed is behind what was
 acknowledged. So it can't detect a backup that is newer than all its own writes. At an address of the owner, it begins an
-epoch above all that it has seen. Elsewhere it doesn't lead until the incarnation is raised.
+epoch above all that it has seen. Elsewhere it doesn't lead until the incarnation is raised. If the server is still the
+owner, the call that reveals the loss also makes all other clients wait for earlier leases.
 
 What a client has only read is no evidence, because InnoDB without a binary log shows a commit just before it is on disk.
 One window remains: a crash can undo an expiry that a successor has already acted on, if other clients made both writes
@@ -21,6 +22,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random, SystemRandom
 from typing import Final, NamedTuple
@@ -35,9 +37,11 @@ from incumbent.engines.records.model import (
     COUNTER_BITS,
     EPOCH_MAX,
     FORMAT,
+    LOSSES,
     META,
     SESSIONS,
     Era,
+    LossRecord,
     MetaRecord,
     SessionRecord,
     decoded,
@@ -76,6 +80,7 @@ RUNS_MAX: Final = 64
 """Server runs that are remembered, because the nodes of a cluster can respond in turn."""
 SESSIONS_SCANNED_MAX: Final = 10_000
 """How many sessions are read to find the longest one after a promotion."""
+LOSSES_SCANNED_MAX: Final = 1000
 ADDRESSES_MAX: Final = 16
 FORMER_SERVERS_MAX: Final = 4
 QUIET_NS_MIN: Final = 3 * 10**9
@@ -153,6 +158,7 @@ class VerifiedStore:
         self._intact = self.latest.meta  # the latest before a loss of data
         self._reached = Recent[tuple[str, bytes], None](ADDRESSES_MAX)  # owners and their addresses
         self._recovered: Era = (0, 0)
+        self._reported_loss: Position | None = None  # what this client knew when it wrote a LossRecord
         self._watch = QuietWatch()
         self.longest_ns = 0  # of all sessions that this client has seen
         self._counters = Recent[bytes, tuple[object, int, int]](COUNTERS_MAX)  # place, counter, number
@@ -191,8 +197,9 @@ class VerifiedStore:
             if history is not self._history:
                 continue  # the response may be from before the recovery
             view = self._verify(_view(response), latest, floor)
-            # The call that reveals a loss reports it, and the next one recovers.
+            # The call that reveals a loss gets this outdated view, so that it reports the loss.
             if not to_write or (view.is_owner and not (was_lost and self._can_recover(view))):
+                await self.share_loss(view)
                 run, server_ms = response.run, response.server_ms
                 return StoreReading(keys, response.records, view, asked_ns, acknowledgements, run, server_ms)
             await self._take_over(view)
@@ -263,6 +270,7 @@ class VerifiedStore:
             if incarnation > TOKEN_INCARNATION_MAX:
                 raise EngineError(f"the incarnation is at its limit of {TOKEN_INCARNATION_MAX}")
             if await self.swap_meta(view, self._in_era(view, (incarnation, view.meta.epoch + 1))):
+                await self._delete_losses(view)
                 return incarnation
             await backoff.pause()
         raise contended()
@@ -289,6 +297,36 @@ class VerifiedStore:
         self._history.check_refusal(view.meta.incarnation)
         if view.is_owner and view.meta.era < self._recovered:
             raise IncarnationChanged("the server had lost data when it responded")
+
+    async def share_loss(self, view: StoreView) -> None:
+        """If this client has noticed a loss of data, make all others wait too. After an error, the next call tries again."""
+        if not self._is_lost(view) or not (view.server == self._intact.server or self._can_recover(view)):
+            return
+        with suppress(IncumbentError):
+            if not view.meta.uuid:
+                await self._write_loss(view)
+            elif view.is_owner and not self._waits_for_loss(view.meta):
+                await self._begin_epoch(view, self._intact, self.longest_ns, await self._read_sessions())
+
+    async def _write_loss(self, view: StoreView) -> None:
+        if self._reported_loss != (position := self._history.position):
+            loss = LossRecord(self.longest_ns, self.host.wall_ms())
+            await self.write(view, LOSSES + self.new_version().hex().encode(), loss, None)
+            self._reported_loss = position
+
+    async def _read_losses(self) -> list[LossRecord]:
+        records = (await self.raw.scan(LOSSES, b"", LOSSES_SCANNED_MAX)).records
+        return [decoded(found.content, LossRecord) for found in records.values()]
+
+    async def _delete_losses(self, view: StoreView) -> None:
+        """Call this once the meta record exists. One that stays behind is harmless."""
+        with suppress(IncumbentError):
+            if losses := (await self.raw.scan(LOSSES, b"", LOSSES_SCANNED_MAX)).records:
+                await self.raw.delete(view.server, {key: found.version for key, found in losses.items()})
+
+    def _waits_for_loss(self, meta: MetaRecord) -> bool:
+        """Whether a client has begun an epoch with a wait since this one last saw the data intact."""
+        return meta.era > self._intact.era and meta.wait_ns is not None
 
     def _is_lost(self, view: StoreView) -> bool:
         return self._history.refused and view.meta.incarnation <= self._history.position.incarnation
@@ -342,7 +380,7 @@ class VerifiedStore:
         self._watch = QuietWatch()
         if meta.uuid != self.latest.meta.uuid or meta.era > self.latest.meta.era:
             self.latest, self._latest_since_ns = view, self.host.clock.now_ns()
-        if self._can_recover(view) and meta.era > self._intact.era and meta.wait_ns is not None:
+        if self._can_recover(view) and self._waits_for_loss(meta):
             self._history, self._recovered = History(), meta.era
             self._history.learn(meta.uuid, view.position)
             self._counters.clear()
@@ -362,8 +400,7 @@ class VerifiedStore:
         has_waited = view.place == self.latest.place and (
             self.host.clock.now_ns() >= self._latest_since_ns + wait_ns
         )
-        # Without the wall clock, every new process would have to wait.
-        left_ns = 2 * wait_ns - (self.host.wall_ms() - view.meta.promoted_ms) * 1e6
+        left_ns = self._surely_over_in_ns(wait_ns, view.meta.promoted_ms)
         if not has_waited and left_ns > 0:
             since_ns = (
                 self.host.clock.now_ns() - self._latest_since_ns if view.place == self.latest.place else 0
@@ -376,36 +413,72 @@ class VerifiedStore:
                 min(left_ns, wait_ns - since_ns) / 1e9,
             )
 
+    def _surely_over_in_ns(self, wait_ns: int, since_ms: int) -> float:
+        """Without the wall clock, every new process would have to wait. Twice the time allows for its errors."""
+        return 2 * wait_ns - (self.host.wall_ms() - since_ms) * 1e6
+
+    def wait_left_s(self, view: StoreView) -> float:
+        """An estimate by the wall clock, for people."""
+        wait_s = (view.meta.wait_ns or 0) / 1e9
+        return max(0.0, wait_s - abs(self.host.wall_ms() - view.meta.promoted_ms) / 1000)
+
     async def _take_over(self, view: StoreView) -> None:
         """Create the meta record, or begin a new epoch after a promotion or a loss. The caller reads the result."""
+        if not view.meta.uuid:
+            await self.share_loss(view)
         if not (is_lost := self._can_recover(view)):
             self.check(view)
         known = self._intact if is_lost or self._intact.uuid == view.meta.uuid else view.meta
         has_peers = not view.is_owner and await self.raw.check_primary()
         if not known.uuid:
-            await self.swap_meta(view, self._in_era(view, (0, 0)))
+            await self._create_meta(view)
             return
         if has_peers and not (is_lost or self._has_replaced(view) or self.raw.is_retired(view.meta.server)):
             raise self._other_server(view)
-        sessions = (await self.raw.scan(SESSIONS, b"", SESSIONS_SCANNED_MAX)).records.values()
-        longest_ns = max((decoded(each.content, SessionRecord).lasts_ns for each in sessions), default=0)
+        sessions = await self._read_sessions()
         is_doubtful = is_lost or has_peers or view.server in view.meta.former_servers
         if not view.is_owner and (is_doubtful or not self.raw.follows_promotions):
-            self._check_quiet(view, {view.version, *(each.version for each in sessions)}, longest_ns)
+            self._check_quiet(
+                view, {view.version, *(each.version for each in sessions)}, _longest_ns(sessions)
+            )
+        await self._begin_epoch(view, known, self.longest_ns if is_lost else 0, sessions)
+
+    async def _create_meta(self, view: StoreView) -> None:
+        meta = self._in_era(view, (0, 0))
+        if losses := await self._read_losses():
+            wait_ns = max(loss.wait_ns for loss in losses)
+            meta = replace(meta, wait_ns=wait_ns, promoted_ms=max(loss.noticed_ms for loss in losses))
+        if await self.swap_meta(view, meta) and losses:
+            await self._delete_losses(view)
+
+    async def _read_sessions(self) -> Collection[VersionedRecord]:
+        return (await self.raw.scan(SESSIONS, b"", SESSIONS_SCANNED_MAX)).records.values()
+
+    async def _begin_epoch(
+        self, view: StoreView, known: MetaRecord, lost_ns: int, sessions: Collection[VersionedRecord]
+    ) -> None:
+        """End all terms, and delay new ones for the longest of these sessions, or of the lost ones."""
+        # Another client may have known of longer leases, so the new wait must outlast the one that it has stored.
+        waits = [(loss.wait_ns, loss.noticed_ms) for loss in await self._read_losses()]
+        waits.append((view.meta.wait_ns or 0, view.meta.promoted_ms))
+        stored_ns = max(
+            wait_ns if self._surely_over_in_ns(wait_ns, since_ms) > 0 else 0 for wait_ns, since_ms in waits
+        )
+        event = "has lost data" if self._is_lost(view) else f"has taken over from {view.meta.server}"
         era = max(view.meta.incarnation, known.incarnation), max(view.meta.epoch, known.epoch) + 1
         owners = dict.fromkeys((view.meta.server, known.server, *view.meta.former_servers))
         meta = replace(
             self._in_era(view, era),
             uuid=view.meta.uuid or known.uuid,
-            wait_ns=max(longest_ns, self.longest_ns if is_lost else 0),
+            wait_ns=max(_longest_ns(sessions), lost_ns, stored_ns),
             promoted_ms=self.host.wall_ms(),
             former_servers=tuple(each for each in owners if each not in ("", view.server))[
                 :FORMER_SERVERS_MAX
             ],
         )
         if await self.swap_meta(view, meta):
-            event = "has lost data" if is_lost else f"has taken over from {view.meta.server}"
             logger.warning("the server %s %s; all terms end", view.server, event)
+            await self._delete_losses(view)
 
     def _check_quiet(self, view: StoreView, versions: object, longest_ns: int) -> None:
         """Raise unless nothing has changed for the longest session's time, and the owner has not responded either."""
@@ -442,6 +515,10 @@ class VerifiedStore:
             floor=max(view.meta.floor, (epoch << COUNTER_BITS) + self._elapsed_ms()),
             addresses=view.meta.addresses if view.is_owner else (),
         )
+
+
+def _longest_ns(sessions: Collection[VersionedRecord]) -> int:
+    return max((decoded(each.content, SessionRecord).lasts_ns for each in sessions), default=0)
 
 
 def _view(response: StoreResponse) -> StoreView:

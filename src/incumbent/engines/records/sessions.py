@@ -82,6 +82,7 @@ class RecordSessions:
         for _ in range(ATTEMPTS_MAX):
             reading = await self._store.read([session_key(session)], to_write=True, urgent=True)
             seen = (await self.live([session], reading, to_write=True, urgent=True)).get(session)
+            await self._store.share_loss(reading.view)
             self._store.check(reading.view)
             if seen is None:
                 raise SessionGone("the session has ended")
