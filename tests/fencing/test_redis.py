@@ -212,9 +212,47 @@ def test_a_primary_that_sentinel_has_demoted_is_unavailable(server, connect):
     pool.disconnect()
 
 
-def test_an_error_that_a_script_returns_is_its_result_with_a_warning(fence):
-    with pytest.warns(RuntimeWarning, match="returned an error"):
-        assert "no funds" in str(fence.run(5, "return redis.error_reply('no funds')"))
+@pytest.mark.parametrize("body", ["return redis.error_reply('no funds')", "return {err = 'no funds'}"])
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_an_error_that_a_script_returns_raises(connect, body, protocol):
+    client, check = connect(protocol=protocol), Check("scheduler")
+    with pytest.raises(OutcomeUnknown, match="returned an error.*no funds"):
+        Fence(client, "scheduler").run(5, body)
+    with pytest.raises(OutcomeUnknown, match="returned an error.*no funds"):
+        check.read(client.execute_command(*check.script(5, body)), 5)
+
+
+@contextmanager
+def evicting(server, policy, limit="100mb"):
+    server.ask("CONFIG", "SET", "maxmemory", limit)
+    server.ask("CONFIG", "SET", "maxmemory-policy", policy)
+    try:
+        yield
+    finally:
+        server.ask("CONFIG", "SET", "maxmemory", "0")
+        server.ask("CONFIG", "SET", "maxmemory-policy", "noeviction")
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "allkeys-random"])
+def test_a_server_that_can_evict_the_fence_is_rejected(server, connect, policy):
+    server.ask("ACL", "SETUSER", "managed", "on", "nopass", "~*", "+@all", "-config")
+    fence = Fence(connect(username="managed", password="any"), "scheduler")
+    fence.prime(8)
+    with evicting(server, policy):
+        with pytest.raises(Unsupported, match=f"{policy}.*maxmemory-policy"):
+            fence.run(9, "return redis.call('SET', KEYS[1], 'new')", [NOTES])
+        server.ask("DEL", Check("scheduler").key)
+        with pytest.raises(Unsupported, match=policy), fence.write(7) as batch:
+            batch.call("SET", NOTES, "old")
+    assert server.ask("KEYS", "*") == []
+
+
+@pytest.mark.parametrize(("policy", "limit"), [("allkeys-lru", "0"), ("volatile-lru", "100mb")])
+def test_a_server_that_cannot_evict_the_fence_is_accepted(server, connect, policy, limit):
+    fence = Fence(connect(), "scheduler")
+    with evicting(server, policy, limit):
+        fence.prime(8)
+    assert fence.highest() == 8
 
 
 @pytest.mark.parametrize("token", [5, 6])

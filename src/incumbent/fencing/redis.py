@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import hashlib
 import inspect
-import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
+from incumbent.engines.redis.eviction import EVICTION_CHECK, EVICTION_FIX
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, Unsupported
 from incumbent.fencing.redisscript import Batch, Value, check_keys, script_for
 from incumbent.fencing.refusals import OnRefused, Refusals
@@ -26,6 +26,14 @@ from incumbent.fencing.rule import TOKEN_DIGITS, HighestToken, check_holder, che
 REFUSED: Final = 0
 DONE: Final = 1
 FAILED: Final = 2
+EVICTS: Final = 3
+# An evicted fence would accept any token. It then looks new, so it is enough to check the policy when the token rises.
+_REFUSE_EVICTION: Final = f"""{EVICTION_CHECK}\
+if ARGV[1] > (redis.call('HGET', KEYS[1], 'token') or '') then
+  local policy = policy_that_evicts_any_key()
+  if policy then return {{{EVICTS}, policy}} end
+end
+"""
 _WRONG: Final = ("ERR ", "WRONGTYPE ")
 """Beginnings of errors that a retry cannot fix. Other errors tell of the server's state: full memory, a full disk, too few replicas."""
 
@@ -65,7 +73,14 @@ class Check:
         """
         calls = batch or Batch(self.tag)
         keys = (self.key, *calls.keys)
-        return ("EVAL", script_for(None), len(keys), *keys, *self._who(token, holder), *calls.words)
+        return (
+            "EVAL",
+            _REFUSE_EVICTION + script_for(None),
+            len(keys),
+            *keys,
+            *self._who(token, holder),
+            *calls.words,
+        )
 
     def script(
         self, token: int, body: str, keys: Sequence[Value] = (), args: Sequence[Value] = (), holder: str = ""
@@ -79,9 +94,8 @@ class Check:
             InvalidInput: The token, the holder or a key is invalid.
         """
         check_keys(self.tag, keys)
-        return (
-            "EVAL", script_for(body), 1 + len(keys), self.key, *keys, *self._who(token, holder), *args
-        )  # fmt: skip
+        script = _REFUSE_EVICTION + script_for(body)
+        return ("EVAL", script, 1 + len(keys), self.key, *keys, *self._who(token, holder), *args)
 
     def read(self, reply: Any, token: int, holder: str = "") -> Any:
         """Return the result in a reply: a list for a batch, or the value that a script returned.
@@ -90,14 +104,24 @@ class Check:
             StaleToken: The fence has seen a newer leader. Nothing was written.
             InvalidInput: The first command is invalid. Nothing was written.
             EngineUnavailable: The server is rejecting writes. Nothing was written.
-            OutcomeUnknown: A later command or a script failed. Redis doesn't roll back the commands before
-                it.
+            Unsupported: The server has a memory limit and an ``allkeys-*`` policy. Nothing was written.
+            OutcomeUnknown: A later command failed, or a script failed or returned an error. Redis doesn't
+                roll back the commands before it.
         """
         match int(reply[0]):
             case code if code == REFUSED:
                 raise self.refusals.refuse(token, holder, HighestToken(int(reply[1]), _text(reply[2])))
+            case code if code == EVICTS:
+                raise Unsupported(
+                    f"{self.name}: with {_text(reply[1])}, a full Redis can evict the fence, which then accepts "
+                    f"any token; {EVICTION_FIX}"
+                )
             case code if code == DONE:
-                return _result(reply)
+                if isinstance(result := _result(reply), Exception):
+                    raise OutcomeUnknown(
+                        f"{self.name}: the script returned an error, and keeps any writes before it: {result}"
+                    ) from result
+                return result
             case _:
                 done, problem = int(reply[1]), _text(reply[2])
                 if done == 0 and not problem.startswith(_WRONG):
@@ -175,6 +199,7 @@ class Fence:
             StaleToken: The fence has seen a newer leader. Nothing was written.
             InvalidInput: An argument or the first command is invalid. Nothing was written.
             EngineUnavailable: Redis is unreachable or rejecting writes. Nothing was written.
+            Unsupported: The server has a memory limit and an ``allkeys-*`` policy. Nothing was written.
             OutcomeUnknown: There was no response, or a later command failed after earlier ones took effect.
         """
         check_token(token)
@@ -189,17 +214,10 @@ class Fence:
         """Atomically check the token and run the Lua code in `body`, and return its result.
 
         The code finds `keys` in KEYS and `args` in ARGV. Errors are the same as for `write`. If the code
-        fails, this raises `OutcomeUnknown`, because Redis has no rollback. An error that the code returns,
-        as from ``redis.error_reply``, is the result, and emits a `RuntimeWarning`.
+        fails, or returns an error as from ``redis.error_reply``, this raises `OutcomeUnknown`, because Redis
+        has no rollback.
         """
-        result = self._execute(self._check.script(token, body, keys, args, holder), token, holder)
-        if isinstance(result, Exception):
-            warnings.warn(
-                "the script returned an error as its result; raise it with error() or redis.call(), or return a value",
-                RuntimeWarning,
-                stacklevel=2,
-            )
-        return result
+        return self._execute(self._check.script(token, body, keys, args, holder), token, holder)
 
     def prime(self, token: int, holder: str = "") -> None:
         """Raise the fence to `token` without writing. Errors are the same as for `write`."""
