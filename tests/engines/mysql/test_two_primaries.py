@@ -12,7 +12,7 @@ from tests.engines.topologies.balancer import balancer
 from tests.net.ports import free_addresses
 from tests.servers.mysql import PRIMARY, REPLICA, mysql
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(120)]
 
 
 @pytest.fixture(scope="module")

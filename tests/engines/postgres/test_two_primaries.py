@@ -26,6 +26,7 @@ def primaries():
         yield server.addresses[PRIMARY], server.addresses[STANDBY]
 
 
+@pytest.mark.long
 async def test_an_old_primary_that_boots_again_gets_no_leader():
     with postgres(standby="asynchronous", fsync="off") as server:
         old, new = server.addresses[PRIMARY], server.addresses[STANDBY]
@@ -98,6 +99,7 @@ async def test_a_chosen_server_that_is_too_slow_to_be_compared_still_counts(prim
     await expect_refusal(lambda: registry.connect(url(*primaries)), *primaries)
 
 
+@pytest.mark.long
 async def test_a_deposed_primary_that_waits_for_its_synchronous_standby_stops_nobody():
     with postgres(standby="synchronous", fsync="off") as server:
         server.promote()

@@ -59,21 +59,18 @@ async def test_a_holder_keeps_its_lock_while_the_server_stays_full(server, engin
     assert isinstance(await engine.claim(member), Claimed)
 
 
-@pytest.mark.parametrize("first", ["renew", "claim", "stand", "roster", "prune", "sweep", "leave_others"])
+@pytest.mark.parametrize("first", ["renew", "claim", "stand", "roster", "prune", "leave_others"])
 async def test_an_eviction_keeps_the_queue_whichever_call_comes_first(server, engine, url, first):
     session, claimed = await lead(engine)
     heir = await engine.open_session(60, "heir")
     member, waiting = await engine.stand(heir, "g", "r", b"")
     evict(server)
-    if first == "sweep":
-        server.ask("HINCRBY", META, "swept", "-61000")
     await {
         "renew": lambda: engine.renew(session),
         "claim": lambda: engine.claim(member),
         "stand": lambda: engine.stand(heir, "g", "r", b""),
         "roster": lambda: engine.roster("g"),
         "prune": lambda: engine.prune_group("g", {}),
-        "sweep": lambda: lead(engine, "other"),
         "leave_others": lambda: engine.leave_others(session, ["g"]),
     }[first]()
     assert type((await engine.claim(member)).cursor) is type(waiting.cursor)  # it is still woken alone
@@ -81,6 +78,14 @@ async def test_an_eviction_keeps_the_queue_whichever_call_comes_first(server, en
     evict(server)
     assert await engine.end_session(session.ref)
     assert isinstance(await engine.claim(member), Claimed)
+
+
+async def test_a_sweep_keeps_a_session_that_was_evicted_alone(server, engine):
+    _, claimed = await lead(engine)
+    evict(server)
+    server.ask("HINCRBY", META, "swept", "-61000")
+    await lead(engine, "other")
+    assert await engine.claim(claimed.member) == claimed
 
 
 async def test_an_eviction_neither_extends_a_session_nor_shortens_a_renewed_one(server, engine):

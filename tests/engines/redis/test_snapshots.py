@@ -65,6 +65,7 @@ async def test_the_wait_applies_although_the_snapshot_has_only_the_applications_
     assert await newcomers_wait_s(url, ttl=600) == 600
 
 
+@pytest.mark.long
 async def test_the_wait_counts_from_the_start_of_the_server(server, engine, url):
     await lead(engine, "earlier", ttl=0.5)
     server.save()

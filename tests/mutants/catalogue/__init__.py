@@ -47,6 +47,7 @@ from tests.mutants.catalogue.restores import RESTORES
 from tests.mutants.catalogue.resumes import RESUMES
 from tests.mutants.catalogue.run_outcomes import RUN_OUTCOMES
 from tests.mutants.catalogue.schedulers import SCHEDULERS
+from tests.mutants.catalogue.servers import SERVERS
 from tests.mutants.catalogue.slow_disks import SLOW_WRITES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.stop_snapshots import STOP_SNAPSHOTS
@@ -109,6 +110,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *POSTGRES,
     *RECORDS,
     *REDIS,
+    *SERVERS,
     *ZOOKEEPER,
     *ZAB,
     *FENCES,

@@ -141,8 +141,8 @@ RECORDS = (
     Mutant(
         "recovery: a newcomer's table ends the wait",
         RESTORES,
-        " and meta.wait_ns is not None:",
-        ":",
+        " and meta.wait_ns is not None\n",
+        "\n",
         RECOVERY,
     ),
     Mutant(
@@ -221,7 +221,7 @@ RECORDS = (
     ),
     Mutant(
         "MySQL doesn't report a server's downtime",
-        "engines/mysql/store.py",
+        "engines/mysql/guarantees.py",
         "UUID_SHORT() >> 24",
         "0",
         on_mysql("restores.py::test_the_run_changes_only_with_a_restart"),

@@ -171,8 +171,8 @@ REDIS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the wait after a Redis failover ignores the leases of other processes",
         f"{SCRIPTS}/prelude.py",
-        "math.max(meta[5], lasts or 0)",
-        "(lasts or 0)",
+        "time + math.max(meta[5], lasts or 0)",
+        "time + (lasts or 0)",
         (on_redis("failover.py::test_a_newcomer_waits_for_the_longest_lease_that_may_be_lost"),),
         promises=("P46",),
     ),
