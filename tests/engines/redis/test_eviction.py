@@ -143,7 +143,6 @@ async def test_a_server_that_can_evict_any_key_needs_accept_advisory(server, url
         assert server.ask("KEYS", "*") == []
         await lead(advisory)
         assert await severities(url) == [Severity.FAULT]
-        assert await severities(f"{url}&accept=advisory") == [Severity.WARNING]
         for harmless in ((policy, "0"), ("volatile-lru", "100mb")):
             configure(server, *harmless)
             await lead(engine, harmless[0])

@@ -51,7 +51,7 @@ def test_the_doctor_knows_the_faults_of_versions(version: str, says: list[str]) 
     """By what such a server says of itself; no package brings one to run."""
     info = {"redis_version": version, "role": "master", "cluster_enabled": "1"}
     config = {"appendonly": "yes", "appendfsync": "always", "min-replicas-to-write": "1"}
-    found = list(_judge_server(info, config, 0, advisory=True))
+    found = list(_judge_server(info, config, 0))
     assert len(found) == len(says)
     assert all(words in finding.words for finding, words in zip(found, says, strict=True))
 

@@ -170,12 +170,10 @@ def _judge(
 "appendfsync always is set, and no allkeys-* policy",
         )  # fmt: skip
     if info:
-        yield from _judge_server(info, config, replicas, advisory=settings.advisory)
+        yield from _judge_server(info, config, replicas)
 
 
-def _judge_server(
-    info: dict[str, str], config: dict[str, str], replicas: int, *, advisory: bool
-) -> Iterator[Finding]:
+def _judge_server(info: dict[str, str], config: dict[str, str], replicas: int) -> Iterator[Finding]:
     version = tuple(int(part) for part in re.findall(r"\d+", info.get("redis_version", "0.0"))[:3])
     if "redis_version" in info and version < VERSION_MIN:
         yield Finding(
@@ -186,7 +184,7 @@ def _judge_server(
     policy = config.get("maxmemory-policy", info.get("maxmemory_policy", "noeviction"))
     if policy.startswith("allkeys") and info.get("maxmemory") != "0":
         yield Finding(
-            Severity.WARNING if advisory else Severity.FAULT, "redis-evicts",
+            Severity.FAULT, "redis-evicts",
             f"with {policy}, a full server can evict a held lock or a fence; {EVICTION_FIX}",
         )  # fmt: skip
     kept = config.get("appendonly", "no" if info.get("aof_enabled") == "0" else "yes") == "yes"
