@@ -67,11 +67,16 @@ async def test_a_server_is_followed_only_at_the_address_of_an_unreachable_owner(
 ):
     with balancer(server.addresses[PRIMARY]) as front:
         url = url.replace(server.host(), front.host)
-        if differs == "the listed host":
-            url = url.replace(front.host, f"{front.host},{server.host(REPLICA)}")
-            assert "mysql-not-followed" in await codes(url)
+        listed = url.replace(front.host, f"{front.host},{server.host(REPLICA)}")
+        if differs == "the listed host":  # until it has a copy of the table, it looks like a second primary
+            await expect_rejection(listed, "several servers accept writes.*set read_only")
         before = await job(url)
         server.until_replicated()
+        if differs == "the listed host":
+            url = listed
+            assert "mysql-not-followed" in await codes(url)
+            before = await job(url)
+            server.until_replicated()
         front.server = server.addresses[REPLICA]
         if differs == "the option":
             url += "&standby=none"
