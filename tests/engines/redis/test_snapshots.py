@@ -57,7 +57,7 @@ async def test_a_newcomer_waits_for_a_holder_that_the_snapshot_lacks(server, eng
 
 async def test_the_wait_applies_although_the_snapshot_has_only_the_applications_keys(server, engine, url):
     if server.version < "Redis 7":
-        pytest.skip("before 7.0, Redis doesn't report that it has loaded a snapshot")
+        pytest.skip("does not apply before Redis 7, which reports a loaded snapshot")
     server.ask("SET", "page", "")
     server.save()
     await lead(engine, ttl=600)
