@@ -12,7 +12,7 @@ from tests.servers.outages import ENGINES
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
 SCHEDULERS = ("schedule", "apscheduler", "celery", "once_per")
-SAMPLE = {("apscheduler", "postgresql", "stall"), ("celery", "postgresql", "stall")}
+SAMPLE = {("schedule", "postgresql", "stall"), ("apscheduler", "postgresql", "stall")}
 TTL_S = 4
 ELECTION_S = 3
 LEAD_S = 1
