@@ -9,7 +9,7 @@ import pytest
 from incumbent.contrib import unstarted_ticks
 from incumbent.contrib.pytest import election_engine
 from incumbent.contrib.tick_record import LastTick, TickRecord, UnstartedTick
-from tests.contrib.beats import DATABASE, Killed, beats, drain
+from tests.contrib.beats import DATABASE, FileScheduler, Killed, beats, drain
 from tests.contrib.differential import until
 from tests.contrib.django_project import empty_beat_models
 from tests.contrib.schedulers import leading, new, note, ran
@@ -239,3 +239,50 @@ def test_celery_task_that_was_sent_meanwhile_ignores_the_report(beats, task, rep
     reports.arrive()
     time.sleep(0.2)
     assert beats.run(1) == ["task"] * (1 - task)
+
+
+class AdvancesInApplyAsync(FileScheduler):
+    def tick(self):
+        for entry in list(self.schedule.values()):
+            if self.is_due(entry)[0]:
+                self.send(entry)
+        return 1
+
+    def send(self, entry):
+        self.apply_async(entry)
+
+
+class SendsThroughTheApp(AdvancesInApplyAsync):
+    def send(self, entry):
+        self.reserve(entry)
+        self.app.send_task(entry.task)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wrapped", [AdvancesInApplyAsync, SendsThroughTheApp])
+def test_celery_task_is_sent_once_by_a_scheduler_with_its_own_tick(beats, wrapped):
+    """P78."""
+    schedule = {"task": {"task": "task", "schedule": 60}}
+    beats.start(beats.app(incumbent_scheduler=wrapped, beat_schedule=schedule))
+    assert [beats.run(after_s) for after_s in (0, 60, 1, 1, 60)] == [[], ["task"], [], [], ["task"]]
+
+
+class ExtendsTick(FileScheduler):
+    def tick(self):
+        return min(super().tick(), 5)
+
+
+@pytest.mark.slow
+def test_celery_task_is_due_again_if_a_scheduler_only_extends_tick(beats):
+    schedule = {"task": {"task": "task", "schedule": 60}}
+    beat = beats.start(beats.app(incumbent_scheduler=ExtendsTick, beat_schedule=schedule))
+    assert beats.run() == []
+
+    def interrupted(*_, **__):
+        del beat.apply_entry
+        raise Killed
+
+    beat.apply_entry = interrupted
+    with pytest.raises(Killed):
+        beats.run(60)
+    assert [beats.run(1), beats.run(1)] == [["task"], []]

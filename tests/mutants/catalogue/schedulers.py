@@ -74,6 +74,14 @@ SCHEDULERS: Final[tuple[Mutant, ...]] = (
         OF_SIGNAL,
     ),
     Mutant(
+        "a beat repeats the tasks that a custom scheduler sends by itself",
+        CELERY,
+        "if begun and sees_send:",
+        "if begun:",
+        (suite(f"{UNSTARTED}::test_celery_task_is_sent_once_by_a_scheduler_with_its_own_tick"),),
+        promises=("P78",),
+    ),
+    Mutant(
         "an outage loses the run of a job with default settings",
         "contrib/apscheduler/__init__.py",
         "job.misfire_grace_time = None",
