@@ -55,6 +55,26 @@ def test_monthly_job_is_made_up_once_unless_its_settings_forbid_it(new, shared, 
     assert ends == expected
 
 
+@pytest.mark.parametrize("shared", [False, True])
+def test_job_that_is_turned_on_again_waits_for_its_next_time(new, shared):
+    def deploy(**options):
+        scheduler = new(shared=shared, job_defaults={})
+        scheduler.add_job(note, "cron", hour=3, id="nightly", replace_existing=True, **options)
+        leading(scheduler)
+        until(lambda: scheduler._checked_at)
+        scheduler.shutdown()
+
+    with time_machine.travel(datetime(2027, 1, 1, 3, tzinfo=UTC), tick=False) as clock:
+        deploy()
+        deploy(next_run_time=None)
+        clock.move_to(datetime(2027, 2, 1, 12, tzinfo=UTC))
+        deploy()
+        assert len(ran) == 1
+        clock.move_to(datetime(2027, 2, 2, 3, tzinfo=UTC))
+        deploy()
+    assert len(ran) == 2
+
+
 def test_one_off_job_outlasts_an_outage_unless_its_date_had_passed_when_it_was_added(new):
     with time_machine.travel(datetime(2027, 1, 1, tzinfo=UTC), tick=False) as clock:
         scheduler = new(job_defaults={})
