@@ -117,6 +117,19 @@ async def test_a_wsgi_body_without_a_known_end_is_rejected(fence):
     assert (status, fence.highest()) == (411, 0)
 
 
+async def test_a_terminated_wsgi_input_is_read_beyond_its_declared_length(fence):
+    """A filter that decompresses the body leaves the original Content-Length."""
+    framing = {"CONTENT_LENGTH": "3", "wsgi.input_terminated": True}
+    assert await put_wsgi(fence, BytesIO(b"inflated"), framing=framing) == (200, b"inflated")
+    for body, expected in ((b"inflated", 413), (b"ol", 400)):
+        status, _ = await put_wsgi(fence, BytesIO(body), framing=framing, max_body_bytes=4)
+        assert status == expected
+
+
+async def test_any_other_wsgi_input_is_read_only_up_to_its_declared_length(fence):
+    assert await put_wsgi(fence, BytesIO(b"oldPUT /next"), 3) == (200, b"old")
+
+
 async def respond(fence, application, send, scope=SCOPE, **options):
     receive = AsyncMock(side_effect=[{"type": "http.request"}, {"type": "http.disconnect"}])
     await asgi.Fenced(application, fence, **options)(scope, receive, send)

@@ -21,13 +21,15 @@ def receive_body(environ: WSGIEnvironment, body: Spool) -> ErrorResponse | None:
     Raises the errors of `Spool.write`.
     """
     length = declared_length(environ.get("CONTENT_LENGTH"))
-    if length is None and not environ.get("wsgi.input_terminated"):
+    is_terminated = environ.get("wsgi.input_terminated")
+    if length is None and not is_terminated:
         if "HTTP_TRANSFER_ENCODING" in environ:  # this server doesn't report where the body ends
             return error_response(HTTPStatus.LENGTH_REQUIRED, "length_missing", "send Content-Length")
         return None
     body.expect(length or 0)
     try:
-        for piece in _read(environ, length):
+        # A filter that decompresses the body leaves the original length, so frameworks read such an input to its end.
+        for piece in _read(environ, None if is_terminated else length):
             body.write(piece)
     except OSError:
         return _incomplete()

@@ -511,6 +511,13 @@ FENCES: Final[tuple[Mutant, ...]] = (
         OF_BODIES,
     ),
     Mutant(
+        "a decompressed WSGI request is cut at its original length",
+        "fencing/wsgi_bodies.py",
+        "None if is_terminated else length",
+        "length",
+        OF_BODIES,
+    ),
+    Mutant(
         "a body has no limit",
         "fencing/spool.py",
         "        self.expect(len(data))\n",
