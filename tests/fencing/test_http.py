@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import sqlite3
+import threading
 from collections.abc import Iterable, Iterator
 from contextlib import closing, nullcontext
 from functools import partial
@@ -425,6 +426,29 @@ async def test_whoever_is_cancelled_lets_go(fence: Fence) -> None:
             await task
     fence.prime(8)
     assert (await server.ask_asgi(token="7"))[0] == 412
+
+
+async def test_a_cancelled_request_keeps_the_lock_until_its_thread_has_written(fence: Fence) -> None:
+    written, began, resumed = [], threading.Event(), threading.Event()
+
+    def write() -> None:
+        began.set()
+        resumed.wait(20)
+        written.append(7)
+
+    def succeed() -> None:
+        with fence.write(8):
+            written.append(8)
+
+    server = Server("asgi", fence, lambda: asyncio.to_thread(write), exclusive=True)
+    request = asyncio.create_task(server.ask_asgi(token="7"))
+    await asyncio.to_thread(began.wait)
+    request.cancel()
+    successor = asyncio.create_task(asyncio.to_thread(succeed))
+    await asyncio.wait([successor], timeout=0.2)
+    resumed.set()
+    await asyncio.wait([request, successor])
+    assert written == [7, 8]
 
 
 async def test_whoever_is_cancelled_at_the_door_does_not_stay_inside(fence: Fence) -> None:

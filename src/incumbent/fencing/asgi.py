@@ -6,9 +6,10 @@ import asyncio
 import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from concurrent import futures
+from contextlib import asynccontextmanager, suppress
 from http import HTTPStatus
-from typing import Final
+from typing import Any, Final
 
 from incumbent.errors import (
     EngineError,
@@ -42,6 +43,7 @@ from incumbent.fencing.http import (
 from incumbent.fencing.spool import MAX_BODY_BYTES, Spool, check_max_body
 from incumbent.fencing.turn import WAIT_S, check_wait
 from incumbent.system import callbacks
+from incumbent.system.awaited_calls import AwaitedCalls
 from incumbent.system.threads import DaemonExecutor
 
 __all__ = ["Application", "Fenced", "Message", "Receive", "Scope", "Send"]
@@ -207,20 +209,25 @@ class Fenced:
     @asynccontextmanager
     async def _held(self, admitted: Admitted) -> AsyncIterator[None]:
         """Hold the fence's lock in a thread. The thread releases it also when this task is cancelled, at any point."""
-        loop, entered, leave = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
+        loop = asyncio.get_running_loop()
+        entered = asyncio.Event()
+        leave = threading.Event()
+        threads = _HandlerThreads()
 
         def hold() -> None:
             self._fence.prime(admitted.token, admitted.holder)  # durable before the application does anything
             with self._fence.write(admitted.token, admitted.holder):
                 loop.call_soon_threadsafe(entered.set)
                 leave.wait()
+                threads.wait()
 
         holding = loop.run_in_executor(self._thread, hold)
         holding.add_done_callback(lambda _: entered.set())
         try:
             await entered.wait()
             if not holding.done():
-                yield
+                with threads:
+                    yield
         finally:
             leave.set()
             await asyncio.wait({holding})
@@ -237,6 +244,23 @@ class Fenced:
             await asyncio.wait({acting})
             acting.exception()  # retrieved, or asyncio logs it: the request was cancelled, so nothing waits for it
             raise
+
+
+class _HandlerThreads(AwaitedCalls):
+    """A cancelled handler's `asyncio.to_thread` call continues, and must not write after a successor's request."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._abandoned = list[futures.Future[Any]]()
+
+    def on_abandoned(self, execution: futures.Future[Any]) -> None:
+        self._abandoned.append(execution)
+
+    def wait(self) -> None:
+        """Unlike `futures.wait`, this also returns for a call that was cancelled before it began."""
+        for execution in self._abandoned:
+            with suppress(futures.CancelledError):
+                execution.exception()
 
 
 class _Response:

@@ -16,9 +16,9 @@ import incumbent
 from incumbent import LeadershipLost
 from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
 from incumbent.leadership.campaign import active_term
-from incumbent.leadership.hosts import awaited_threads
 from incumbent.leadership.reports import explanation
 from incumbent.recipes import Lock, Schedule, Semaphore, blocking, locked
+from incumbent.system import awaited_calls
 from tests.leadership.hosts.test_application_cluster import PATIENCE_S, cluster, other, quick, run
 
 __all__ = ["cluster", "other", "quick", "run"]
@@ -80,7 +80,7 @@ async def time_out(work, awaitable):
 
     async def expire():
         await until(work.began.is_set)
-        await asyncio.sleep(2 * awaited_threads.AWAITED_LOOK_S)
+        await asyncio.sleep(2 * awaited_calls.AWAITED_LOOK_S)
         limit.reschedule(0)
 
     with pytest.raises(TimeoutError):
@@ -312,7 +312,7 @@ def test_a_call_that_the_block_has_not_awaited_does_not_keep_the_lock(run, other
                 earlier.cancel()
                 task = asyncio.create_task(asyncio.to_thread(work.run))
                 future = asyncio.get_running_loop().run_in_executor(None, work.run)
-                await asyncio.sleep(2 * awaited_threads.AWAITED_LOOK_S)
+                await asyncio.sleep(2 * awaited_calls.AWAITED_LOOK_S)
                 raise KeyError
         holders = work.holders()
         work.may_end.set()

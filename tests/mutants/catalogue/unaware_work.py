@@ -2,7 +2,7 @@
 
 from tests.mutants.mutant import Mutant, suite
 
-THREADS = "leadership/hosts/awaited_threads"
+THREADS = "system/awaited_calls"
 AWAITED = "tests/leadership/hosts/test_awaited_threads.py::test_"
 UNAWARE = "tests/leadership/blocking/test_unaware_work.py::test_"
 FORMS = "tests/recipes/test_lock_forms.py::test_"
@@ -26,6 +26,13 @@ UNAWARE_WORK = (
         "with AwaitedThreads(body_of(term).workers):",
         "if True:",
         f"{AWAITED}the_work_of_a_cancelled_run_is_kept",
+    ),
+    mutant(
+        "a cancelled request releases the fence before its thread ends",
+        "fencing/asgi",
+        "                threads.wait()\n",
+        "",
+        "tests/fencing/test_http.py::test_a_cancelled_request_keeps_the_lock_until_its_thread_has_written",
     ),
     mutant(
         "a cancelled task's thread keeps no lock",
