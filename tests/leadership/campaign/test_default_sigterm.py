@@ -205,12 +205,8 @@ signal.raise_signal(signal.SIGTERM)
 }
 
 
-@pytest.mark.slow
-@pytest.mark.linux
-@pytest.mark.parametrize("form", PROGRAMS)
-def test_the_process_ends_as_it_would_have_without_the_handler(form, tmp_path):
-    program, code, output = PROGRAMS[form]
-    done = subprocess.run(
+def run_program(program, tmp_path):
+    return subprocess.run(
         [sys.executable, "-c", HEAD + program],
         cwd=tmp_path,
         env={name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"},
@@ -219,4 +215,33 @@ def test_the_process_ends_as_it_would_have_without_the_handler(form, tmp_path):
         timeout=PATIENCE_S,
         check=False,
     )
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+@pytest.mark.parametrize("form", PROGRAMS)
+def test_the_process_ends_as_it_would_have_without_the_handler(form, tmp_path):
+    program, code, output = PROGRAMS[form]
+    done = run_program(program, tmp_path)
     assert (done.returncode, done.stdout) == (code, output), done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_background_work_finishes_although_the_main_code_ends_after_the_signal(tmp_path):
+    """As with a `BackgroundScheduler` beside `uvicorn.run`, which passes the signal on and then returns."""
+    program = """
+import threading
+from incumbent.leadership.campaign.shutdown import DefaultSigterm
+def work(term):
+    stops(term)
+    time.sleep(0.3)
+    print("saved")
+with DefaultSigterm():
+    threading.Thread(target=election.run, args=[work], daemon=True).start()
+    while not process_stop.is_requested:
+        time.sleep(0.01)
+"""
+    done = run_program(program, tmp_path)
+    assert (done.stdout, done.stderr) == ("finished\nsaved\n", "")
+    assert done.returncode in (-signal.SIGTERM, 143)

@@ -346,10 +346,16 @@ class _Shutdown:
             _raise_exit()
         elif not is_stopping():
             process_stop.request()
-            atexit.register(_record_unfinished_work)  # the main code may end by itself during the stop
+            atexit.register(self._on_early_exit)
             self._requests.put(True)
             for run in _live_runs():
                 run.stop_waiting()
+
+    def _on_early_exit(self) -> None:
+        """The main code has ended during the stop. By default it may only have been a server that passed the signal on."""
+        if self.ends_by_signal:
+            _wait_while(_is_work_left, native.time.monotonic() + process_stop.grace_s)
+        _record_unfinished_work()
 
     def _supervise(self) -> None:
         if not self._requests.get():
