@@ -15,7 +15,7 @@ from incumbent.engines.mysql.option_file import read_option_file
 from incumbent.engines.password import Password, PasswordFunction
 from incumbent.engines.required import AdaptableSettings
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
-from incumbent.engines.url import FILE_OPTIONS, EngineUrl, Host, read_url
+from incumbent.engines.url import EngineUrl, Host, read_url
 from incumbent.errors import InvalidInput
 
 PORT: Final = 3306
@@ -79,9 +79,6 @@ class MysqlSettings(AdaptableSettings):
         """Opens no file. Raises InvalidInput."""
         parsed = read_url(url)
         parsed.allow_options(OPTIONS)
-        for name in filter(FILE_OPTIONS.__contains__, parsed.options):
-            if not parsed.options[name]:  # often an unset variable, which must not turn verification off
-                raise InvalidInput(name, "is empty", "specify a file, or remove the option")
         options = _respelled(parsed.options)
         table = options.get("table", "incumbent_records")
         if not re.fullmatch(r"[a-z0-9_]{1,64}", table):  # whether case matters depends on the server

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from incumbent.engines.password import CALL_S_MAX, Password, PasswordFunction
-from incumbent.engines.tls import TLS_FILE_OPTIONS, TLS_OPTIONS, ClientTls
+from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.engines.zookeeper.layout import QueueLayout
 from incumbent.errors import InvalidInput
@@ -69,7 +69,7 @@ def parse_text(url: str | EngineUrl, password_function: PasswordFunction | None 
         _root(parsed.path),
         _layout(parsed.options.get("layout", QueueLayout.KAZOO)),
         None if parsed.user is None else f"{parsed.user}:{parsed.password or ''}",
-        _tls(parsed),
+        ClientTls.from_options(parsed.options),
         parsed.seconds("timeout", CALL_TIMEOUT_S),
         None if parsed.user is None or parsed.password else password,
     )
@@ -97,10 +97,3 @@ def _layout(text: str) -> QueueLayout:
     except ValueError:
         known = " or ".join(QueueLayout)
         raise InvalidInput("layout", f"{text[:40]!r} is not a known layout", f"use {known}") from None
-
-
-def _tls(parsed: EngineUrl) -> ClientTls | None:
-    tls = ClientTls.from_options(parsed.options)
-    if tls is None and parsed.options.keys() & TLS_FILE_OPTIONS:  # an unset variable must not turn TLS off
-        raise InvalidInput("tls_ca", "is empty", "specify the PEM file of the CA to trust, or use tls=1")
-    return tls
