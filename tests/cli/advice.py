@@ -19,7 +19,7 @@ FOLLOWED = {
     "cli/elections/caveats.py: resume": [f"{ADVICE}resume_ends"],
     "engines/cluster/backup.py: cluster snapshot": [f"{ADVICE}snapshot_creates"],
     "engines/etcd/history.py: engine bump": ["engines/etcd/test_restored.py::test_who_was_connected_sees"],
-    "engines/kubernetes/claims.py: engine bump": [
+    "engines/kubernetes/tokens.py: engine bump": [
         "engines/kubernetes/test_engine.py::test_a_token_that_would_not"
     ],
     "engines/kubernetes/history.py: engine bump": [

@@ -60,7 +60,7 @@ WORKER = "import os\n" + replace(JOBS.text, r'Path.home\(\) / "election"', 'os.e
 SHOP = blocks(ROOT / "docs/frameworks/fastapi.md", "python")[0]
 COMMANDS = {"worker": ("main",), "fastapi": ("uvicorn", "--port=0", "main:app")}
 PROGRAMS = {"worker": WORKER, "fastapi": SHOP}
-EXIT_CODES = {"worker": 0, "fastapi": -signal.SIGTERM}  # uvicorn ends itself with the signal
+EXIT_CODE = -signal.SIGTERM  # both end themselves with the signal
 NAMES = {
     "worker": ["schedule/clean-up", "schedule/invoices", "schedule/report"],
     "fastapi": ["schedule/clean-up"],
@@ -116,7 +116,7 @@ def test_ten_deployments_interrupt_and_repeat_no_run(form, url, tmp_path):
             server.wait(lambda _, pid=leader.pid: started_by(server, pid))
             for old in copies.copy() if number % 2 else reversed(copies.copy()):
                 old.terminate()
-                assert old.wait(PATIENCE_S) == EXIT_CODES[form]
+                assert old.wait(PATIENCE_S) == EXIT_CODE
                 copies.remove(old)
                 copies.append(stack.enter_context(server.running(*COMMANDS[form])))
                 wait_for_candidates(client, NAMES[form], 2)

@@ -67,6 +67,7 @@ PLACES: Final[tuple[tuple[str, str], ...]] = (
     ("tests/cli/", "demo"),
     ("tests/run/", "incumbent run"),
     ("tests/contrib/", "frameworks"),
+    ("tests/releases/test_mixed_schedules.py", "frameworks"),
     ("tests/test_ids.py", "every engine"),
 )
 """What the tests below a path are about."""

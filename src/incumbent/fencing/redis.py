@@ -17,11 +17,11 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
-from incumbent.engines.redis.eviction import EVICTION_CHECK, EVICTION_FIX
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, Unsupported
 from incumbent.fencing.redisscript import Batch, Value, check_keys, script_for
 from incumbent.fencing.refusals import OnRefused, Refusals
 from incumbent.fencing.rule import TOKEN_DIGITS, HighestToken, check_holder, check_token, key_of
+from incumbent.net.redis_eviction import EVICTION_CHECK, EVICTION_FIX
 
 REFUSED: Final = 0
 DONE: Final = 1

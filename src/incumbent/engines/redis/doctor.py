@@ -11,7 +11,6 @@ from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
 from incumbent.engines.redis.comparison import compare_servers
 from incumbent.engines.redis.connection import RedisConnection
-from incumbent.engines.redis.eviction import EVICTION_FIX
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
 from incumbent.engines.redis.scripts import LIST, TRIAL, TRIAL_OF_INFO, Script
@@ -19,6 +18,7 @@ from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wakeups import POLL_S, subscribe
 from incumbent.engines.wakeups import COMMON
 from incumbent.errors import EngineError, IncumbentError, NotAllowed, OutcomeUnknown, Unsupported
+from incumbent.net.redis_eviction import EVICTION_FIX
 
 VERSION_MIN: Final = (6, 0)
 SETTINGS: Final = ("maxmemory-policy", "appendonly", "appendfsync", "min-replicas-to-write", "maxclients")

@@ -28,7 +28,6 @@ from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.known_wait import known_wait
 from incumbent.engines.quiet import WATCHED_CELLS, may_be_quiet, queue_of_slot
 from incumbent.engines.redis import scripts
-from incumbent.engines.redis.eviction import EVICTION_FIX
 from incumbent.engines.redis.guarantees import guarantees
 from incumbent.engines.redis.outages import RedisOutages
 from incumbent.engines.redis.pool import IN_FLIGHT_MAX, Argument, RedisHeader, RedisPool
@@ -58,6 +57,7 @@ from incumbent.errors import (
     WatchLost,
 )
 from incumbent.ids import make_token, split_token
+from incumbent.net.redis_eviction import EVICTION_FIX
 
 SCHEME: Final = "redis"
 SESSION_IDS_MAX: Final = 16

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from incumbent.engines.redis.eviction import EVICTION_CHECK
 from incumbent.engines.redis.scripts.prelude import PERMISSION_CHECK, with_prelude
+from incumbent.net.redis_eviction import EVICTION_CHECK
 
 DROPPED_MAX: Final = 1000
 """Members whose keys the end of a session deletes. The server runs nothing else meanwhile, and each member sends a message to
