@@ -28,7 +28,7 @@ import hashlib
 import json
 import secrets
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from incumbent.engines.api import Cell, CellWrite
@@ -77,6 +77,14 @@ class UnstartedTick(NamedTuple):
     at: float | None = None
     schedule: str = ""
     host: str | None = None
+
+
+class QueuedTick(NamedTuple):
+    """A recorded tick whose run waits for a thread, and the entry that it has replaced."""
+
+    job: str
+    at: float
+    previous: LastTick | None
 
 
 class TickRecord:
@@ -178,6 +186,24 @@ class TickRecord:
         self._unstarted = {}
         return unstarted
 
+    def queued(self, job: str, at: float) -> QueuedTick:
+        """Describe a tick of the latest `begin`, for `never_began`."""
+        return QueuedTick(job, at, self._previous.get(job))
+
+    def never_began(self, withdrawn: Sequence[QueuedTick]) -> dict[str, UnstartedTick]:
+        """Return what a term must report for these ticks, oldest first. A tick is left out if a later one may have begun.
+
+        The entries stay, because `take_back` also makes the next leader rewind the jobs that were advanced.
+        """
+        entries = dict[str, LastTick | None](self.last)
+        unstarted = dict[str, UnstartedTick]()
+        for tick in reversed(withdrawn):
+            entry = entries.get(tick.job)
+            if entry is not None and entry.run_at == tick.at:
+                unstarted[tick.job] = _unstarted(tick.at, tick.previous)
+                entries[tick.job] = tick.previous
+        return unstarted
+
     def begin(self, ticks: Mapping[str, LastTick]) -> None:
         self._previous = {job: self.last.pop(job, None) for job in ticks}
         self.last.update(ticks)
@@ -220,9 +246,9 @@ class TickRecord:
             self.last[job] = self.last[job]._replace(
                 host=previous.host, took=previous.took, ran=previous.run_at
             )
-        self.last[job] = self.last[job]._replace(token=None)
         has_ended = self.last[job].took is not None  # just after the executor rejected this tick
-        if has_ended or not runs_here:
+        if has_ended or not runs_here:  # otherwise that run may still be waiting for a thread
+            self.last[job] = self.last[job]._replace(token=None)
             self._open.discard(job)
         if not has_ended:
             self.errors.setdefault(job, OVERLAP)  # it is no fault, so it must not hide one

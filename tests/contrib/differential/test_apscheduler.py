@@ -404,7 +404,7 @@ class Trial:
         self.fall_due()
         crashed = self.leader()
         ids = {job.args[0]: job.id for job in crashed.get_jobs()}
-        crashed._leader._report_unstarted = lambda _: None
+        crashed._leader._report_unstarted = lambda *_: None
         self.interrupt_write(applied=True)
         self.stop_hosts(crashed)
         self.leader()

@@ -10,6 +10,8 @@ JOB_LEADER: Final = "contrib/job_leader.py"
 RECORD: Final = "contrib/tick_record.py"
 DISPATCH: Final = "contrib/apscheduler/dispatch.py"
 CELERY: Final = "contrib/celery.py"
+QUEUED_RUNS: Final = "contrib/apscheduler/queued_runs.py"
+QUEUED: Final = "tests/contrib/test_queued_runs.py"
 UNSTARTED: Final = "tests/contrib/test_unstarted_ticks.py"
 FINISHED: Final = "tests/contrib/test_finished_jobs.py"
 STOPS: Final = "tests/contrib/test_apscheduler_stops.py"
@@ -44,6 +46,45 @@ SCHEDULERS: Final[tuple[Mutant, ...]] = (
         "pass",
         (suite(f"{UNSTARTED}::test_tick_that_began_at_its_second_attempt_is_not_reported"),),
         promises=("P78",),
+    ),
+    Mutant(
+        "a queued run begins after it was withdrawn",
+        QUEUED_RUNS,
+        "self.times if begins else ()",
+        "self.times",
+        (suite(f"{QUEUED}::test_queued_run_moves_to_the_successor"),),
+        promises=("P78",),
+    ),
+    Mutant(
+        "a queued run is withdrawn after it has begun",
+        QUEUED_RUNS,
+        "return not self._decide(begins=False)",
+        "return self._decide(begins=False) is not None",
+        (suite(f"{QUEUED}::test_queued_run_moves_to_the_successor"),),
+        promises=("P78",),
+    ),
+    Mutant(
+        "a queued run is withdrawn from an executor that can't tell whether it has begun",
+        QUEUED_RUNS,
+        "return type(executor) is ThreadPoolExecutor",
+        "return True",
+        (suite(f"{QUEUED}::test_other_executors_keep_their_runs"),),
+        promises=("P78",),
+    ),
+    Mutant(
+        "a queued run takes back a later one that has begun",
+        RECORD,
+        " and entry.run_at == tick.at",
+        "",
+        (suite(f"{QUEUED}::test_only_the_ticks_after_the_last_one_that_began_are_reported"),),
+        promises=("P78",),
+    ),
+    Mutant(
+        "a queued run begins before the leader has noticed the end of its term",
+        QUEUED_RUNS,
+        "begins=self.may_begin(self.term)",
+        "begins=True",
+        (suite(f"{QUEUED}::test_free_thread_begins_no_run_before_the_leader_has_noticed"),),
     ),
     Mutant(
         "a late report of an unstarted tick is ignored",

@@ -23,6 +23,7 @@ from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.util import iscoroutinefunction_partial
 
 from incumbent.contrib.apscheduler.dispatch import POLL_S, DispatchingScheduler
+from incumbent.contrib.apscheduler.queued_runs import QueuedRun
 from incumbent.contrib.apscheduler.run_ends import job_error
 from incumbent.contrib.job_leader import STEP_S_MAX
 from incumbent.system.unmocked import daemon_thread
@@ -78,7 +79,8 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
         except Exception as error:
             if "shutdown" in str(error):  # of the loop's thread pool, so every later run would be lost too
                 self._ended_by = repr(error)
-            executor._run_job_error(job.id, error, error.__traceback__)
+            if not isinstance(run_times, QueuedRun) or run_times.keep():
+                executor._run_job_error(job.id, error, error.__traceback__)
 
     def wakeup(self) -> None:
         """Make a pass over the job stores soon. Thread-safe."""

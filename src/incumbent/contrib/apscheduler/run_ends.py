@@ -14,6 +14,7 @@ from typing import Any
 
 from apscheduler.events import EVENT_JOB_MISSED
 
+from incumbent.contrib.apscheduler.queued_runs import QueuedRun
 from incumbent.leadership.reports.job_runs import run_error
 from incumbent.leadership.reports.scheduled import MISFIRED
 from incumbent.system import native
@@ -44,6 +45,7 @@ class SubmittedRun:
     key: str  # of its entry in the record, which differs from the job's id if that has been used before
     due: float
     since_s: float = field(default_factory=time.monotonic)
+    queued: QueuedRun | None = None  # unless its executor can't tell whether it has begun
 
 
 class SubmittedRuns:
@@ -54,7 +56,7 @@ class SubmittedRuns:
         self._runs = dict[str, list[SubmittedRun]]()
 
     @contextmanager
-    def adding(self, job_id: str, key: str, due: datetime) -> Iterator[None]:
+    def adding(self, job_id: str, key: str, due: datetime, queued: QueuedRun | None) -> Iterator[None]:
         """Surround the submission, during which the run may already end."""
         run = SubmittedRun(key, due.timestamp())
         with self._lock:
@@ -63,7 +65,22 @@ class SubmittedRuns:
             yield
         except BaseException:
             self._remove(job_id, run)
+            if queued is not None:
+                queued.keep()  # a pool that can't start a thread has already queued it
             raise
+        run.queued = queued
+
+    def withdraw(self) -> list[QueuedRun]:
+        """Return the runs that are now certain never to begin, each job's oldest first. They stay until `forget`."""
+        with self._lock:
+            queued = [run.queued for runs in self._runs.values() for run in runs]
+        return [run for run in queued if run is not None and run.withdraw()]
+
+    def forget(self, withdrawn: QueuedRun) -> None:
+        with self._lock:
+            for run in self._runs.get(withdrawn.job.id, ()):
+                if run.queued is withdrawn:
+                    self._remove(withdrawn.job.id, run)
 
     def take(self, job_id: str, due: datetime | None) -> SubmittedRun | None:
         """Remove the run that was due then, or else the oldest."""
