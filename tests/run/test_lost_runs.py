@@ -30,7 +30,7 @@ def test_host_that_loses_the_race_is_quiet_even_if_the_winner_is_slow(caplog):
 
 @pytest.mark.parametrize(
     ("holder", "message"),
-    [("earlier run", "is still going on a"), ("manual run", "no other host has started it")],
+    [("earlier run", "on a still holds the election"), ("manual run", "no other host has started it")],
 )
 def test_run_behind_another_holder_is_an_error(holder, message, caplog):
     async def scenario(cluster):
@@ -55,6 +55,24 @@ def test_quiet_host_reports_a_run_that_is_lost_behind_a_hung_one(wait, tmp_path)
         code, out, err = hosts.run("echo", "ran", options=(*options, "--wait", wait))
         assert (code, out, err.count("\n")) == (125, "", 1)
         assert "a run is due but was not started here" in err
+
+
+@pytest.mark.slow
+@pytest.mark.timing  # the election is free a second after the kill
+def test_run_behind_a_killed_one_does_not_claim_that_it_is_alive(tmp_path):
+    with hosts_in(tmp_path) as hosts:
+        options = ("--once-per", "100ms", "--quiet")
+        unfenced = [hosts.python, "-m", "incumbent", "run", *options, hosts.url, "e", "--"]
+        script = f"sleep 0.1; echo >{tmp_path}/started; exec sleep 600"
+        killed = subprocess.Popen([*unfenced, "sh", "-c", script])
+        hosts.started.append(killed)
+        until_written(tmp_path / "started")
+        killed.kill()
+        killed.wait()
+        code, out, err = hosts.run("echo", "ran", options=options)
+        assert (code, out) == (125, "")
+        assert "or its process has just died. Use --wait" in err
+        assert hosts.run("echo", "ran", options=(*options, "--wait", "20"))[:2] == (0, "ran\n")
 
 
 @pytest.mark.slow

@@ -198,9 +198,10 @@ class OncePer:
                         return False
                     roster = await self._context.ask(lambda: self._context.engine.roster(self._election))
                     if record.runs and roster.token == record.token:
-                        problem = (
-                            f"the run for {shown_time(record.runs[0])} is still going on {record.by or 'another host'}. "
-                            "Use --time-limit to stop runs that hang"
+                        problem = (  # the engine can't tell a live holder from one that has just died
+                            f"the run for {shown_time(record.runs[0])} on {record.by or 'another host'} still holds "
+                            "the election. Either it hasn't finished, or its process has just died. Use --wait to "
+                            "wait for the election, and --time-limit to stop runs that hang"
                         )
                         break
                     problem = "no other host has started it. `incumbent why` shows what holds up the election"
