@@ -55,6 +55,23 @@ def test_monthly_job_is_made_up_once_unless_its_settings_forbid_it(new, shared, 
     assert ends == expected
 
 
+@pytest.mark.parametrize(("shared", "runs"), [(False, 1), (True, 2)])
+def test_only_a_stored_job_is_made_up_by_a_restart_after_its_end_date(new, shared, runs):
+    def deploy():
+        scheduler = new(shared=shared, job_defaults={})
+        scheduler.add_job(note, "cron", hour=3, end_date="2027-01-03", id="nightly", replace_existing=True)
+        leading(scheduler)
+        until(lambda: scheduler._checked_at and not scheduler._count_runs())
+        scheduler.shutdown()
+
+    with time_machine.travel(datetime(2027, 1, 1, 3, tzinfo=UTC), tick=False) as clock:
+        deploy()
+        clock.move_to(datetime(2027, 1, 5, tzinfo=UTC))
+        deploy()
+        deploy()
+    assert len(ran) == runs
+
+
 @pytest.mark.parametrize("shared", [False, True])
 def test_job_that_is_turned_on_again_waits_for_its_next_time(new, shared):
     def deploy(**options):
