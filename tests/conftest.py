@@ -52,3 +52,14 @@ def pytest_collection_finish():
     """A full garbage collection over all imported modules and collected tests would outlast short timeouts."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture
+def no_sigterm_handler(monkeypatch):
+    """Hides what earlier tests have left behind, such as a scheduler that they never shut down."""
+    from incumbent.leadership.campaign import shutdown
+
+    monkeypatch.setattr(shutdown, "_shutdown", shutdown._Shutdown())
+    before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    yield
+    signal.signal(signal.SIGTERM, before)

@@ -141,16 +141,14 @@ def test_sigterm_without_a_handler_lets_the_job_finish(kind, tmp_path):
 
 @pytest.mark.parametrize("kind", [BackgroundScheduler, AsyncIOScheduler])
 @pytest.mark.parametrize("handler", [signal.SIG_DFL, signal.SIG_IGN])
+@pytest.mark.usefixtures("no_sigterm_handler")
 async def test_sigterm_is_only_handled_while_the_scheduler_runs_and_the_program_does_not(new, kind, handler):
-    before = signal.signal(signal.SIGTERM, handler)
-    try:
-        scheduler = new(kind=kind)
-        scheduler.start()
-        assert (signal.getsignal(signal.SIGTERM) is handler) == (handler is signal.SIG_IGN)
-        if kind is AsyncIOScheduler:
-            await asyncio.to_thread(scheduler.shutdown)
-        else:
-            scheduler.shutdown()
-        assert signal.getsignal(signal.SIGTERM) is handler
-    finally:
-        signal.signal(signal.SIGTERM, before)
+    signal.signal(signal.SIGTERM, handler)
+    scheduler = new(kind=kind)
+    scheduler.start()
+    assert (signal.getsignal(signal.SIGTERM) is handler) == (handler is signal.SIG_IGN)
+    if kind is AsyncIOScheduler:
+        await asyncio.to_thread(scheduler.shutdown)
+    else:
+        scheduler.shutdown()
+    assert signal.getsignal(signal.SIGTERM) is handler

@@ -96,9 +96,8 @@ class TransactionGuard:
                 raise EngineUnavailable(
                     f"{self._name}: the connection was lost before the commit: {error.orig}"
                 ) from error
-            if (
-                self._has_savepoint()
-            ):  # so PostgreSQL has failed the transaction, and COMMIT would silently roll back
+            # Then PostgreSQL has failed the transaction, and COMMIT would silently roll back.
+            if self._has_savepoint():
                 raise InvalidInput(
                     "block",
                     "ignored a database error, so nothing was written",

@@ -12,6 +12,8 @@ import pytest
 import incumbent
 from tests.guardian.harness import PATIENCE_S
 
+pytestmark = pytest.mark.usefixtures("no_sigterm_handler")
+
 
 def handler():
     return signal.getsignal(signal.SIGTERM)
@@ -19,13 +21,6 @@ def handler():
 
 def own_handler(*_):
     pass
-
-
-@pytest.fixture(autouse=True)
-def no_handler():
-    before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    yield
-    signal.signal(signal.SIGTERM, before)
 
 
 @pytest.fixture
@@ -50,9 +45,10 @@ FORMS = pytest.mark.parametrize("run", [blocking, in_a_task])
 
 @FORMS
 def test_the_handler_and_its_thread_only_exist_during_the_run(run, client):
+    before = set(threading.enumerate())
     assert callable(run(client, handler))
     assert handler() is signal.SIG_DFL
-    assert "incumbent-shutdown" not in [thread.name for thread in threading.enumerate()]
+    assert "incumbent-shutdown" not in [thread.name for thread in set(threading.enumerate()) - before]
 
 
 @FORMS
