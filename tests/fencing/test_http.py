@@ -428,7 +428,8 @@ async def test_whoever_is_cancelled_lets_go(fence: Fence) -> None:
     assert (await server.ask_asgi(token="7"))[0] == 412
 
 
-async def test_a_cancelled_request_keeps_the_lock_until_its_thread_has_written(fence: Fence) -> None:
+async def test_a_cancelled_request_keeps_the_lock_until_its_thread_has_written() -> None:
+    fence = Fence("scheduler", wait_s=20)
     written, began, resumed = [], threading.Event(), threading.Event()
 
     def write() -> None:

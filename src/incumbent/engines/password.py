@@ -56,6 +56,8 @@ class Password:
         file = url.options.get(option)
         if file is None:
             return cls(text)
+        if not file:
+            raise InvalidInput(option, "is empty", "specify the file that contains the password")
         if text is not None:
             raise InvalidInput(option, "the URL also contains a password", "remove one of them")
         return cls(None, str(Path(file).absolute()))  # the program may change its directory later
