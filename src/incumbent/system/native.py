@@ -20,7 +20,7 @@ import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from importlib.util import find_spec, module_from_spec
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
@@ -105,6 +105,14 @@ def start_thread(name: str, target: Callable[[], object]) -> None:
 
     _adapt()
     original("_thread", "start_new_thread")(run, ())
+
+
+def start_bare_thread(name: str, target: Callable[[], object]) -> None:
+    """Start a real daemon thread in one step. A signal handler that raises in `Thread.start` can leave its locks held."""
+    if is_patched():
+        start_thread(name, target)
+    else:
+        original("_thread", "start_new_thread")(partial(survive_patch, target), ())
 
 
 def _unlist_this_thread() -> None:

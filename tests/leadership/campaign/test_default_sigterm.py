@@ -10,6 +10,7 @@ import threading
 import pytest
 
 import incumbent
+from incumbent.leadership.campaign import shutdown
 from tests.guardian.harness import PATIENCE_S
 
 pytestmark = pytest.mark.usefixtures("no_sigterm_handler")
@@ -44,11 +45,14 @@ FORMS = pytest.mark.parametrize("run", [blocking, in_a_task])
 
 
 @FORMS
-def test_the_handler_and_its_thread_only_exist_during_the_run(run, client):
-    before = set(threading.enumerate())
+def test_the_handler_and_its_thread_only_exist_during_the_run(run, client, monkeypatch):
+    supervise, has_ended = shutdown._shutdown._supervise, threading.Event()
+    monkeypatch.setattr(
+        shutdown._shutdown, "_supervise", lambda requests: supervise(requests) or has_ended.set()
+    )
     assert callable(run(client, handler))
     assert handler() is signal.SIG_DFL
-    assert "incumbent-shutdown" not in [thread.name for thread in set(threading.enumerate()) - before]
+    assert has_ended.wait(PATIENCE_S)
 
 
 @FORMS

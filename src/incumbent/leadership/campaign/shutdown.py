@@ -23,6 +23,8 @@ import weakref
 from asyncio import events
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
+from functools import partial
+from queue import SimpleQueue
 from types import FrameType
 from typing import Any, Final, NoReturn, TypeVar
 
@@ -59,6 +61,7 @@ POLL_S: Final = 0.01
 """How often a shutdown checks its runs, and repeats its signal."""
 FLUSH_S_MAX: Final = 0.1
 EXIT_FAILED: Final = 1
+THREAD_NAME: Final = "incumbent-shutdown"
 
 _runs: Final = set["weakref.ref[StoppableRun]"]()
 """Another thread can change a `WeakSet` while it is being copied."""
@@ -279,8 +282,7 @@ class _Shutdown:
         self._is_installed = False  # by `stop_on_sigterm`
         self._users = set[DefaultSigterm]()
         self._default_handler = TemporaryHandler(self._on_unhandled_signal)
-        self._requests = native.new_queue()  # True for a stop, and False to end the thread
-        self._thread: BackgroundThread | None = None
+        self._requests: SimpleQueue[bool] | None = None  # of the thread: True for a stop, and False to end it
         call_in_child(self)
 
     @property
@@ -305,15 +307,17 @@ class _Shutdown:
         if self._users or is_stopping() or not may_set_handler():
             return
         self._default_handler.remove()
-        if self._thread is not None and not self._is_installed:
-            self._requests.put(False)
-            self._thread.join()
-            self._thread = None
+        requests = self._requests
+        if requests is not None and not self._is_installed:
+            self._requests = None  # first, because a signal handler can raise at any line
+            requests.put(False)
 
     def _start_thread(self) -> None:
         """In advance, because the process may be unable to start a thread when the signal arrives."""
-        if self._thread is None:
-            self._thread = BackgroundThread("incumbent-shutdown", self._supervise)
+        if self._requests is None:
+            requests = native.new_queue()
+            native.start_bare_thread(THREAD_NAME, partial(self._supervise, requests))
+            self._requests = requests
 
     def on_forked(self) -> None:
         """The child has no such thread."""
@@ -333,7 +337,7 @@ class _Shutdown:
         if not self._default_handler.is_set:
             return  # the program's own handler calls its predecessor, and decides itself when to exit
         if not is_stopping():
-            if not self._users or self._thread is None:  # the program has put it back after the last run
+            if not self._users or self._requests is None:  # the program has put it back after the last run
                 end_by_sigterm()
                 sys.exit(EXIT_TERMINATED)
             self.ends_by_signal = True
@@ -345,6 +349,7 @@ class _Shutdown:
             self._may_exit = False  # a further signal would interrupt the program's clean-up
             _raise_exit()
         elif not is_stopping():
+            assert self._requests is not None
             process_stop.request()
             atexit.register(self._on_early_exit)
             self._requests.put(True)
@@ -357,9 +362,12 @@ class _Shutdown:
             _wait_while(_is_work_left, native.time.monotonic() + process_stop.grace_s)
         _record_unfinished_work()
 
-    def _supervise(self) -> None:
-        if not self._requests.get():
+    def _supervise(self, requests: SimpleQueue[bool]) -> None:
+        if not requests.get():
             return
+        threading.current_thread().name = (
+            THREAD_NAME  # logging lists it, and it must not look like the work's
+        )
         grace_end_s = native.time.monotonic() + process_stop.grace_s
         _report(logging.INFO, "stopping after SIGTERM; running work has %g s to finish", process_stop.grace_s)
         # First, because such a block may be inside the work that is ended next.

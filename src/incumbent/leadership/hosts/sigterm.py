@@ -63,7 +63,7 @@ class TemporaryHandler:
     @property
     def is_set(self) -> bool:
         is_ours = signal.getsignal(signal.SIGTERM) == self._handler
-        return is_ours and _get_c_handler(signal.SIGTERM) == self._c_handler
+        return is_ours and self._c_handler in (None, _get_c_handler(signal.SIGTERM))
 
     @property
     def is_needed(self) -> bool:
