@@ -151,7 +151,7 @@ HUNG_WORKERS = (
     mutant(
         "a stop reports success although the main code has ended during a job",
         "leadership/campaign/shutdown",
-        "atexit.register(_record_unfinished_work)",
+        "atexit.register(self._on_early_exit)",
         "pass",
         f"{SHUTDOWN}test_the_exit_code_is_0_only_if_no_work_was_lost[main code that ends during a job]",
     ),

@@ -365,9 +365,8 @@ class _Shutdown:
     def _supervise(self, requests: SimpleQueue[bool]) -> None:
         if not requests.get():
             return
-        threading.current_thread().name = (
-            THREAD_NAME  # logging lists it, and it must not look like the work's
-        )
+        # Logging adds this thread to the module's list, where it must not look like one that the work has left.
+        threading.current_thread().name = THREAD_NAME
         grace_end_s = native.time.monotonic() + process_stop.grace_s
         _report(logging.INFO, "stopping after SIGTERM; running work has %g s to finish", process_stop.grace_s)
         # First, because such a block may be inside the work that is ended next.
