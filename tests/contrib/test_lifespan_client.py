@@ -132,6 +132,20 @@ async def test_nested_schedules_share_one_limit_and_start_no_further_job(where, 
     assert len(quick) <= before + 1  # its tick may have been recorded already
 
 
+async def test_a_lock_that_a_job_takes_during_the_shutdown_is_told_too(client):
+    told, began = [], asyncio.Event()
+
+    async def job(_, term):
+        began.set()
+        await term.wait_handover()
+        async with client.lock("l") as held:
+            told.append(held.handover_requested)
+
+    async with schedule_lifespan(client, "s", job, every=0.05)(None):
+        await began.wait()
+    assert told == [True]
+
+
 async def test_an_outer_task_finishes_while_an_inner_one_uses_up_the_grace_period(client, monkeypatch):
     monkeypatch.setattr(lifespan_task, "STOP_GRACE_S", 1.0)
     events, began = [], asyncio.Barrier(3)

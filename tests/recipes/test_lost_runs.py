@@ -128,7 +128,7 @@ def test_a_run_whose_checkpoint_outlasts_the_term_starts_once(play, applies, hos
 def test_it_stays_due_if_the_successors_checkpoint_stalls_too(play, applies):
     async def tell(story):
         first, task = await story.start("a", instant)
-        second, _ = await story.start("b", instant)
+        second, second_task = await story.start("b", instant)
         stall(first)
         stall(second, applies=applies)
         await until(story, 10 + 4 * TTL_S)
@@ -136,9 +136,12 @@ def test_it_stays_due_if_the_successors_checkpoint_stalls_too(play, applies):
         mend(first)
         await until(story, 200)
         assert ticks_of(story) == []
+        await stop(second_task)
         mend(second)
+        await until(story, 300)
+        await story.start("c", instant)
         await until(story, 400)
-        assert ticks_of(story) == [(10, "b")]
+        assert ticks_of(story) == [(10, "c")]
 
     play(tell)
 

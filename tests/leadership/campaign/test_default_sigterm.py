@@ -69,6 +69,15 @@ def test_a_handler_that_the_work_sets_remains(run, client):
     assert handler() is own_handler
 
 
+async def test_a_run_on_an_async_cluster_handles_the_signal_too(tmp_path):
+    async def work(_):
+        return handler()
+
+    async with incumbent.connect(tmp_path) as cluster:
+        assert callable(await cluster.election("e").run(work))
+    assert handler() is signal.SIG_DFL
+
+
 async def test_the_handler_remains_until_the_last_run_has_ended(client):
     began = asyncio.Event()
 

@@ -4,6 +4,7 @@ from tests.mutants.mutant import Mutant, suite
 
 WAYS = "tests/leadership/campaign/test_ways_to_stop.py::test_work_is_told_and_finishes_and_runs_once"
 DEFAULT = "tests/leadership/campaign/test_default_sigterm.py"
+LIFESPANS = "tests/contrib/test_lifespan_client.py::test_"
 LOST = "tests/recipes/test_lost_runs.py"
 SHUTDOWN = "leadership/campaign/shutdown"
 SIGTERM = "leadership/hosts/sigterm"
@@ -21,7 +22,7 @@ STOPS = (
         "leadership/blocking/remote",
         "with DefaultSigterm():",
         "if True:",
-        f"{WAYS}[job-SIGTERM]",
+        DEFAULT,
     ),
     mutant(
         "SIGTERM ends an async run immediately",
@@ -38,16 +39,23 @@ STOPS = (
     mutant(
         "SIGTERM doesn't wait for a lock's holder",
         SHUTDOWN,
-        " or bool(_awaited_blocks())",
+        "        _wait_while(_awaited_blocks, grace_end_s)\n",
         "",
-        f"{WAYS}[lock-SIGTERM]",
+        DEFAULT,
     ),
     mutant(
-        "a lifespan tells nobody",
+        "a lifespan doesn't tell a lock that is taken during its stop",
         "contrib/lifespan_task",
         "        self._stop.request()\n",
         "",
-        f"{WAYS}[async run-lifespan]",
+        f"{LIFESPANS}a_lock_that_a_job_takes_during_the_shutdown_is_told_too",
+    ),
+    mutant(
+        "an outer lifespan is told too late",
+        "contrib/lifespan_task",
+        "stop.announce()",
+        "pass",
+        f"{LIFESPANS}an_outer_task_finishes_while_an_inner_one_uses_up_the_grace_period",
     ),
     mutant(
         "a drain gives no grace period",
