@@ -50,8 +50,11 @@ RUNS_MAX: Final = 3
 WRITES_MAX: Final = 5
 """Other hosts write only to set `polled`, so a leader's second attempt normally succeeds."""
 WINNER_TTLS: Final = 2
-WINNER_S_MAX: Final = 30.0
-"""How long a host waits for the one ahead of it to record the run: `WINNER_TTLS`, but at most this."""
+WINNER_S_MAX: Final = 90.0
+"""How long a host waits for the one ahead of it to record the run: `WINNER_TTLS`, but at most this.
+
+That one may first need a whole TTL to confirm that the previous run's host is dead.
+"""
 POLL_S: Final = 0.1
 
 
@@ -203,8 +206,12 @@ class OncePer:
                             "the election. Either it hasn't finished, or its process has just died. Use --wait to "
                             "wait for the election, and --time-limit to stop runs that hang"
                         )
-                        break
-                    problem = "no other host has started it. `incumbent why` shows what holds up the election"
+                        if len(roster.members) == 1:  # otherwise another host may be about to replace it
+                            break
+                    else:
+                        problem = (
+                            "no other host has started it. `incumbent why` shows what holds up the election"
+                        )
                     await sleep(POLL_S)
         logger.error("%s: a run is due but was not started here, and %s", self._election, problem)
         return True
