@@ -144,6 +144,13 @@ class _SavedWithOutputs(_SavedByRules, array_like=True):
     window: list[bytes] = []  # release 0.2.0 ignores it
 
 
+class _SavedAsViews(_SavedWithOutputs, array_like=True):
+    """Refers to the large fields of an encoded state instead of copying them."""
+
+    sessions: msgspec.Raw  # type: ignore[assignment]
+    machine: msgspec.Raw  # type: ignore[assignment]
+
+
 def number_and_data(record: bytes) -> tuple[int, bytes]:
     return _HEAD.unpack_from(record)[3], record[_HEAD.size :]
 
@@ -265,7 +272,7 @@ class Sequencer:
     def snapshot(self) -> tuple[bytes, int]:
         """The state with the replay window, and the CRC-32 of the state alone: windows may differ."""
         state = self.dump()
-        saved = msgspec.msgpack.decode(state, type=_SavedWithOutputs)
+        saved = msgspec.msgpack.decode(state, type=_SavedAsViews)
         saved.window = list(self.outputs)
         return msgspec.msgpack.encode(saved), zlib.crc32(state)
 
