@@ -25,7 +25,6 @@ async def main():
         listen=f"127.0.0.1:{port}",
         directory=name,
         machine=Book,
-        minimum=2,
     ).serve()
 
 

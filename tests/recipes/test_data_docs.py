@@ -120,13 +120,17 @@ async def test_three_nodes_of_the_partitions_example_lead_every_partition(tmp_pa
 
 
 async def test_standby_example_responds_to_its_client(tmp_path, capsys):
-    here = ("127.0.0.1:7001", f"127.0.0.1:{free_port()}")
-    async with incumbent.Client(tmp_path / "e") as client:
-        serving = asyncio.create_task(run(REPLICA, here, ('"data"', f'"{tmp_path}/data"'), client=client))
+    serving = []
+    async with incumbent.Client(tmp_path / "e") as first, incumbent.Client(tmp_path / "e") as second:
+        for name, client in (("a", first), ("b", second)):
+            here = ("127.0.0.1:7001", f"127.0.0.1:{free_port()}")
+            own = ('node="a"', f'node="{name}"'), ('"data"', f'"{tmp_path}/{name}"')
+            serving.append(asyncio.create_task(run(REPLICA, here, *own, client=client)))
         await run(CLIENT, here)
         assert capsys.readouterr().out == "(b'5',)\n"
-        serving.cancel()
-        await asyncio.wait([serving])
+        for task in serving:
+            task.cancel()
+        await asyncio.wait(serving)
 
 
 @pytest.mark.parametrize("version", [1, 2])

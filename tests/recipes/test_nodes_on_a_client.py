@@ -98,7 +98,7 @@ def logs(client, directory):
 
 def standby(client, directory):
     listen = free_address()
-    node = Standby(client, "a", node="a", listen=listen, directory=directory, machine=Text())
+    node = Standby(client, "a", node="a", listen=listen, directory=directory, machine=Text(), minimum=1)
 
     async def works():
         await until(lambda: not node.status().problem)
@@ -112,7 +112,7 @@ def standby(client, directory):
 def sharded(client, directory):
     listen = free_address()
     node = ShardedStandby(
-        client, "a", node="a", nodes=["a"], listen=listen, directory=directory, machine=Text
+        client, "a", node="a", nodes=["a"], listen=listen, directory=directory, machine=Text, minimum=1
     )
 
     async def works():

@@ -56,6 +56,23 @@ class Shouting(Text):
         return [output.upper() for output in super().apply(order, at_ms)]
 
 
+async def start_default_standby(directory, node, address):
+    """With this release's default `minimum`."""
+    cluster = await held.enter_async_context(connect(engine(directory)))
+    running[node] = standby = Standby(
+        cluster, "text", node=node, listen=address, directory=Path(directory, node), machine=Text()
+    )
+    await held.enter_async_context(background(standby.serve()))
+
+
+async def until_ready(node, in_sync, minimum):
+    async def is_ready():
+        status = running[node].status()
+        return (status.problem, status.in_sync, status.minimum) == ("", in_sync, minimum)
+
+    await until(is_ready)
+
+
 async def serve_standby(directory, node, address, machine, snapshot_every):
     cluster = await held.enter_async_context(connect(engine(directory)))
     running[node] = standby = Standby(

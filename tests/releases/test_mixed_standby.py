@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import AsyncExitStack
+
 import pytest
 
 from tests.releases import systems
@@ -32,4 +34,33 @@ async def test_journals_pass_between_releases_in_a_rolling_upgrade_and_rollback(
                     for client in (old_client, new_client):
                         text += "abcdef"
                         assert await client(systems.send, list(addresses.values()), "abcdef") == text
+    assert not list(tmp_path.glob("*/aside-*"))
+
+
+async def test_group_of_0_8_with_default_arguments_needs_two_copies_once_a_new_replica_has_led(tmp_path):
+    addresses = {node: free_address() for node in "abc"}
+    async with AsyncExitStack() as stack:
+        processes = {node: await stack.enter_async_context(AsyncExitStack()) for node in addresses}
+        calls = {}
+
+        async def restart(node, env):
+            await processes[node].aclose()
+            calls[node] = await processes[node].enter_async_context(worker(env))
+            await calls[node](systems.start_default_standby, tmp_path, node, addresses[node])
+
+        async def check(leader, minimum, text):
+            await activate(tmp_path, calls[leader], leader)
+            assert await systems.send(list(addresses.values()), text[-1]) == text
+            for node, call in calls.items():
+                await call(systems.until_ready, node, 3, minimum)
+
+        for node in addresses:
+            await restart(node, released_env("0.8.0"))
+        await check("a", 1, "a")
+        await restart("b", None)
+        await check("a", 1, "ab")
+        await check("b", 2, "abc")
+        await check("c", 2, "abcd")  # an old leader keeps the higher value
+        await restart("a", None)
+        await check("a", 2, "abcde")
     assert not list(tmp_path.glob("*/aside-*"))

@@ -65,9 +65,9 @@ USES = {
     "Semaphore": lambda c, _: inside(recipes.Semaphore(c, NAME, slots=2).hold()),
     "Sequence": lambda c, _: leading(c, recipes.Sequence(c, NAME, "s").next),
     "ShardedStandby": lambda c, d: recipes.ShardedStandby(
-        c, NAME, nodes=["a"], machine=Total, shards=2, **node(d)
+        c, NAME, nodes=["a"], machine=Total, shards=2, minimum=1, **node(d)
     ).serve(),
-    "Standby": lambda c, d: recipes.Standby(c, NAME, machine=Total(), **node(d)).serve(),
+    "Standby": lambda c, d: recipes.Standby(c, NAME, machine=Total(), minimum=1, **node(d)).serve(),
     "locked": lambda c, _: recipes.locked(c, NAME)(forever)(),
     "running jobs": running_jobs,
 }

@@ -28,8 +28,11 @@ class Total:
 
 
 class Replicas:
+    minimum = 1  # most tests start replicas one by one, or leave a single one; None for the product's default
+
     def __init__(self, path, **options):
-        self.path, self.options = path, options
+        self.path = path
+        self.options = options if self.minimum is None else {"minimum": self.minimum} | options
         self.addresses = {name: f"127.0.0.1:{free_port()}" for name in "abc"}
         self.standbys, self.machines, self.tasks = {}, {}, {}
 

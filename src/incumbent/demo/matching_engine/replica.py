@@ -14,7 +14,7 @@ async def main(url: str, node: str, listen: str, directory: str) -> None:
     async with incumbent.connect(url, ttl=2) as cluster:
         await ShardedStandby(
             cluster, "books", node=node, nodes=["a", "b", "c"], listen=listen, directory=directory,
-            machine=Book, minimum=2,
+            machine=Book,
         ).serve()  # fmt: skip
 
 

@@ -150,6 +150,14 @@ def problem_for(name: str, problem: str) -> str:
     return problem.replace("force=True", f"force=[{shard[1]}]") if shard else problem
 
 
+def shortage(in_sync: int, minimum: int) -> str:
+    """Why nothing is committed. The group has already stored its minimum, so a lower one needs both options."""
+    return (
+        f"{in_sync} of {minimum} required replicas are in sync: start the others. To accept fewer copies of "
+        f"each command, restart the replicas with minimum={max(in_sync, 1)} and lower_minimum=True"
+    )
+
+
 def decode_cell(value: bytes | None) -> StandbyCell:
     """Raises InvalidInput."""
     return StandbyCell() if value is None else decode_set(value, StandbyCell)

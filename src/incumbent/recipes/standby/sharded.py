@@ -24,7 +24,7 @@ from incumbent.recipes.standby.host import StandbyHost, code_checksum
 from incumbent.recipes.standby.keys import SHARDS, KeyedMachines, read_shards, shard_names
 from incumbent.recipes.standby.sequencer import StateMachine
 from incumbent.recipes.standby.shared_port import ShardHost, SharedPort
-from incumbent.recipes.standby.standby import Standby
+from incumbent.recipes.standby.standby import MINIMUM, Standby
 from incumbent.recipes.standby.status import ShardedStatus
 from incumbent.recipes.tasks import first_end
 from incumbent.system import callbacks
@@ -43,16 +43,17 @@ class ShardedStandby:
         cluster: An `incumbent.Client`, or another cluster object.
         name: The name that all nodes and clients share.
         node: This node's name, which must stay the same across restarts.
-        nodes: The names of all nodes. They only determine which node is preferred for each shard.
+        nodes: The names of all nodes, at least `minimum`. They determine the preferred node of each shard.
         listen: The ``host:port`` to bind.
         directory: This node's data directory.
         machine: A class or function that returns a new state machine for one key. It may run in a thread.
         shards: The number of shards, which can't be changed later.
+        minimum: The number of nodes that must store a command before it is committed. See `Standby`.
         tls: Certificates for mutual TLS.
         node_names: See `Standby`.
         force: The numbers of the shards to lead even if this node lacks acknowledged commands.
-        options: Passed to each `Standby`: `minimum`, `lower_minimum`, `patience`, `snapshot_every`, `address`,
-            `insecure` and `accept_changed_outputs`.
+        options: Passed to each `Standby`: `lower_minimum`, `patience`, `snapshot_every`, `address`, `insecure`
+            and `accept_changed_outputs`.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -69,6 +70,7 @@ class ShardedStandby:
         directory: str | os.PathLike[str],
         machine: Callable[[], StateMachine],
         shards: int = SHARDS,
+        minimum: int = MINIMUM,
         tls: TlsFiles | None = None,
         node_names: Iterable[str] = (),
         force: Collection[int] = (),
@@ -77,6 +79,12 @@ class ShardedStandby:
         names, nodes = shard_names(name, shards), sorted(set(nodes))
         if node not in nodes or len(nodes) > REPLICAS_MAX:
             raise InvalidInput("nodes", f"is {nodes}", f"list up to {REPLICAS_MAX} names, including {node!r}")
+        if minimum > len(nodes):
+            raise InvalidInput(
+                "minimum",
+                f"is {minimum}, but nodes lists only {len(nodes)}, so no command could be committed",
+                f"list more nodes, or pass minimum={len(nodes)} to accept fewer copies of each command",
+            )
         if not callable(machine) or callbacks.call("machine", machine) is machine():  # type: ignore[redundant-expr]
             raise InvalidInput("machine", "does not create a new state machine", "pass the class itself")
         if not isinstance(force, Collection) or not set(force) <= set(range(shards)):  # type: ignore[redundant-expr]
@@ -89,7 +97,7 @@ class ShardedStandby:
             _Shard(
                 cluster, shard, KeyedMachines(machine), priority_of(node, nodes, number), node=node,
                 listen=listen, directory=self._directory / Path(shard).name, tls=tls,
-                host=ShardHost(self._port, shard), force=number in force, **options,
+                host=ShardHost(self._port, shard), force=number in force, minimum=minimum, **options,
             )
             for number, shard in enumerate(names)
         ]  # fmt: skip

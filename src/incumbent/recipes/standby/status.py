@@ -9,7 +9,7 @@ from typing import ClassVar, Final, NamedTuple
 from incumbent.engines.api import Engine, Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.state.member_value import candidate_of, read_member
-from incumbent.recipes.standby.cell import CELL, FORCE_ADVICE, StandbyCell, decode_cell, problem_for
+from incumbent.recipes.standby.cell import CELL, FORCE_ADVICE, StandbyCell, decode_cell, problem_for, shortage
 from incumbent.recipes.standby.known_replicas import forget_replica, read_replicas
 from incumbent.system.unmocked import sleep
 
@@ -129,5 +129,5 @@ def _shortage(cell: StandbyCell, in_sync: list[str], candidates: int) -> str:
         complete = " or ".join(sorted(cell.members))
         return f"no complete replica is running: start {complete} with its data. {FORCE_ADVICE}"
     if len(in_sync) < cell.minimum:
-        return f"{len(in_sync)} of {cell.minimum} required replicas are in sync: start the others"
+        return shortage(len(in_sync), cell.minimum)
     return ""
