@@ -265,9 +265,14 @@ async def _snapshot(operator: Operator, arguments: argparse.Namespace) -> Output
 
 
 async def _restore(operator: Operator, arguments: argparse.Namespace) -> Output:
-    backup = read_backup(Path(arguments.file))
     cluster = ClusterName(operator.cluster)
-    voter = restore(backup, Path(arguments.data_dir), cluster, arguments.node, arguments.protocol)
+    try:
+        backup = read_backup(Path(arguments.file))
+        voter = restore(backup, Path(arguments.data_dir), cluster, arguments.node, arguments.protocol)
+    except MemoryError:
+        raise InvalidInput(
+            "file", f"{arguments.file} does not fit in memory", "restore it on a host with more memory"
+        ) from None
     note = (
         "if this data is older than a bump or another restore, run `incumbent engine bump URL --above TOKEN`"
     )

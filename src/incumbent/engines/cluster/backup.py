@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 import msgspec
 
@@ -47,6 +47,7 @@ from incumbent.text import describe_damage
 
 MAGIC: Final = b"INCBAK\x00\x01"
 FORMAT: Final = 1
+HEAD_BYTES_MAX: Final = 64 * 1024
 _LENGTH: Final = struct.Struct("<I")
 
 
@@ -95,27 +96,34 @@ def read_backup(path: Path) -> Backup:
     try:
         if path.is_dir():
             return _read_directory(path)
-        data = path.read_bytes()
+        with path.open("rb") as file:
+            return _read_file(path, file)
     except OSError as error:
         raise InvalidInput(
             "file", f"{path} cannot be read: {error}", "specify a readable backup file"
         ) from error
-    if data[: len(MAGIC)] != MAGIC:
+
+
+def _read_file(path: Path, file: BinaryIO) -> Backup:
+    """Read the state last, because a wrong or damaged file may not fit in memory."""
+    if file.read(len(MAGIC)) != MAGIC:
         raise InvalidInput(
             "file", f"{path} is not a backup", "specify a file created by `incumbent cluster snapshot`"
         )
     try:
-        (length,) = _LENGTH.unpack_from(data, len(MAGIC))
-        start = len(MAGIC) + _LENGTH.size
-        head, state = json.loads(data[start : start + length]), data[start + length :]
+        (length,) = _LENGTH.unpack(file.read(_LENGTH.size))
+        head = json.loads(file.read(min(length, HEAD_BYTES_MAX)))
         if head["format"] != FORMAT:
             raise InvalidInput(
                 "file", f"{path} has the unsupported format {head['format']}", "use the release that wrote it"
             )
+        if path.is_file() and path.stat().st_size - file.tell() != head["bytes"]:
+            raise ValueError("its length or checksum is wrong")
+        state = file.read()
         if len(state) != head["bytes"] or zlib.crc32(state) != head["crc"]:
             raise ValueError("its length or checksum is wrong")
         return Backup(path, head["cluster"], Index(head["index"]), Term(head["term"]), state)
-    except (ValueError, KeyError, TypeError, struct.error) as error:
+    except (ValueError, KeyError, TypeError, RecursionError, struct.error) as error:
         raise StorageCorrupt(f"{path} is damaged ({describe_damage(error)}); use another backup") from error
 
 
