@@ -60,7 +60,7 @@ from incumbent.kv.api import (
     level_of,
 )
 from incumbent.kv.machine import Machine
-from incumbent.kv.state import LoadedMachine
+from incumbent.kv.state import KEY_BYTES, LoadedMachine
 from incumbent.node.api import (
     Applied,
     NodeReady,
@@ -380,6 +380,16 @@ class Node:
             self.machine.applied - self._snapshot >= self._limits.snapshot_entries
             or self._bytes_since >= self._limits.snapshot_bytes
         )
+
+    @property
+    def snapshot_index(self) -> Index:
+        """Of the newest snapshot, which may still be being written."""
+        return self._snapshot
+
+    @property
+    def state_bytes(self) -> int:
+        """An estimate of a snapshot's size. It errs on the high side, because keys count with their size in memory."""
+        return self.machine.cell_bytes + self.machine.member_bytes + KEY_BYTES * self.machine.lease_count
 
     def begin_snapshot(self) -> PendingSnapshot | None:
         """The machine's state, to be stored and then reported with `snapshot_taken`. None when nothing was applied since the

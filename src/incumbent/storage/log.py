@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 from collections.abc import Callable, Iterable, Sequence
 from itertools import takewhile
 from pathlib import Path
@@ -34,6 +35,8 @@ _WHAT_TO_DO: Final = {
 
 FORGOTTEN_AT_ONCE_MAX: Final = 1
 """How many segments one write deletes. To delete a gigabyte takes long, and the next write would wait."""
+RESERVE_BYTES: Final = 8 * files.ZEROS_BYTES
+"""The room for the log that an optional snapshot must leave free."""
 
 
 def log_exists(data_dir: Path) -> bool:
@@ -104,6 +107,19 @@ class RaftLog:
             return self._snapshots.write(index, chunks)
         except OSError as error:
             raise self._fail("writing a snapshot", error) from error
+
+    def check_room(self, snapshot_bytes: int) -> None:
+        """Call this before an optional snapshot, because a write that fails stops the voter. Raises StorageFailed."""
+        try:
+            free = shutil.disk_usage(self._data_dir).free
+        except OSError as error:
+            raise StorageFailed(f"the free space of {self._data_dir} cannot be read: {error}") from error
+        needed = snapshot_bytes + RESERVE_BYTES
+        if free < needed:
+            raise StorageFailed(
+                f"the voter's disk is too full for a snapshot: {self._data_dir} has {free} bytes free, and needs "
+                f"{needed}; free some space there"
+            )
 
     def delete_replaced(self) -> None:
         """Delete all segments that the snapshot replaces now, not one per write. Raises StorageFailed."""

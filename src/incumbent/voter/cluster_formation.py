@@ -36,6 +36,7 @@ class ClusterFormation:
     def __init__(
         self, config: VoterConfig, identity: Identity, notes: Notes, limits: NetworkLimits, tls: Tls | None
     ) -> None:
+        self.limits = limits
         self.tls = tls
         self.address_book = AddressBook(config.data_dir, {**config.peers, config.node: config.own_address})
         self.access = AccessRules(config.cluster, config.allow)

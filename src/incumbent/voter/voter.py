@@ -126,6 +126,7 @@ class Voter:
                 on_membership=formation.on_membership,
                 on_digest=reporter.report,
                 on_transfer=partial(formation.calls.announce, transferring=True),
+                check_room=storage.check_room,
             )
             formation.calls.driver = formation.operator_server.driver = driver
             voter = cls(config, me, formation, driver)
@@ -160,6 +161,7 @@ class Voter:
             self._formation.address_book,
             self._config.cluster,
             self.driver,
+            limits=self._formation.limits,
             tls=self._formation.tls,
             secrets=secrets,
             insecure=self._config.insecure,

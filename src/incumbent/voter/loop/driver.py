@@ -98,10 +98,12 @@ class Driver:
         on_membership: Callable[[Membership], None] = lambda _: None,
         on_digest: Callable[[ReportDigest], None] = lambda _: None,
         on_transfer: Callable[[], None] = lambda: None,
+        check_room: Callable[[int], None] = lambda _: None,
     ) -> None:
         """`disk` runs the calls to the storage, one after another; by default on a thread of its own. `archive` writes snapshots at the same
         time. `on_membership` is called with each new membership, and with the first one. `on_digest` is called with digests of this
-        node's state, which the leader should add to the log. `on_transfer` is called before `transfer` begins."""
+        node's state, which the leader should add to the log. `on_transfer` is called before `transfer` begins. `check_room`
+        raises if the disk cannot take a requested snapshot of that many bytes."""
         status = node.status().replica
         self.leadership = Leadership(status.role, status.term, status.leader, status.serving)
         """The newest leadership that this voter knows. It helps to find the leader, and does not prove leadership."""
@@ -112,6 +114,8 @@ class Driver:
         self._on_membership = on_membership
         self._on_digest = on_digest
         self._on_transfer = on_transfer
+        self._check_room = check_room
+        self._failure: Exception | None = None  # what ended `run`
         self._membership: Membership | None = None  # the last one that `on_membership` was called with
         self._storage = storage
         self._transport = transport
@@ -144,6 +148,9 @@ class Driver:
         self._transport.start(self._on_message, self._on_peer_lost)
         try:
             await self._drive()
+        except Exception as error:
+            self._failure = error
+            raise
         finally:
             self._end()
             # The same thread may still be writing. It closes the file after that.
@@ -218,17 +225,22 @@ class Driver:
 
     async def take_snapshot(self) -> Snapshot:
         """On the leader, a snapshot of all acknowledged changes; else of the changes applied here. The log before it is deleted. Raises
-        EngineUnavailable if there is nothing yet, or the driver has ended."""
+        EngineUnavailable if there is nothing yet, or the driver has ended; StorageFailed if the disk is too full."""
         # when the leader answers this, it has applied all acknowledged changes
         await self.read(Range(b"", b"\0"))
         wanted = self._node.machine.applied
-        while wanted and not self.ended:
+        if not wanted:
+            raise EngineUnavailable("this voter has no data yet, so there is nothing to take a snapshot of")
+        while not self.ended:
             newest = self._storage.snapshot
             if newest is not None and newest.index >= wanted:
                 return newest
-            self._begin_snapshot()
+            if self._node.snapshot_index < wanted and not self._archiving:
+                self._check_room(self._node.state_bytes)
+                self._begin_snapshot()
             await self._archived.wait()
-        raise EngineUnavailable("there is nothing to take a snapshot of, or this voter has stopped")
+        cause = "" if self._failure is None else f": {self._failure}"
+        raise EngineUnavailable(f"the voter stopped before the snapshot was stored{cause}")
 
     def summary(self) -> ReplicaSummary:
         """A short status of this voter."""
