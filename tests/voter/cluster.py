@@ -14,6 +14,7 @@ from incumbent.net.tls import TlsFiles
 from incumbent.node.limits import Limits
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.loop.driver import Driver
+from incumbent.voter.transport.connection import LIMITS, NetworkLimits
 from incumbent.voter.voter import Voter, VoterConfig
 from tests.net.ports import free_addresses
 
@@ -35,6 +36,8 @@ def campaign_now(driver: Driver) -> None:
 
 
 class Cluster:
+    network: NetworkLimits = LIMITS
+
     def __init__(
         self,
         path: Path,
@@ -80,7 +83,9 @@ class Cluster:
 
     async def _start(self, name: str) -> None:
         stack = AsyncExitStack()
-        self.voters[name] = await stack.enter_async_context(Voter.open(self.config(name)))
+        self.voters[name] = await stack.enter_async_context(
+            Voter.open(self.config(name), limits=self.network)
+        )
         self._stacks[name] = stack
 
     async def stop(self, *names: str) -> None:
@@ -121,7 +126,11 @@ class Cluster:
     @asynccontextmanager
     async def client(self, name: str | None = None) -> AsyncIterator[ClusterClient]:
         """A client beside the voter `name`, or one from outside."""
-        made = ClusterClient(self.addresses, CLUSTER) if name is None else self.voters[name].client()
+        made = (
+            ClusterClient(self.addresses, CLUSTER, limits=self.network)
+            if name is None
+            else self.voters[name].client()
+        )
         try:
             yield made
         finally:

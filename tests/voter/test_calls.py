@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -305,11 +304,11 @@ async def test_renewals_overtake_waiting_calls_and_an_outage_fails_them_all(monk
 def test_a_voter_that_is_full_of_calls_still_takes_renewals() -> None:
     server = CallServer({}, NetworkLimits(calls_in_flight_max=1))
     server.driver = Mock(ended=False, renew_alone=lambda _: None)
-    connection = SimpleNamespace(is_open=True, holds_session=True, calls_in_flight=0, who=None, send=Mock())
+    connection = Mock(is_open=True, is_backlogged=False, holds_session=True, calls_in_flight=0, who=None)
     for number, request in enumerate((Submit(PUT), Read(READ), Renew(LeaseId(3)), Renew(LeaseId(4)))):
         server.on_frame(connection, Call(number, request))
     assert [call.args[0] for call in server.driver.call.mock_calls] == [Submit(PUT), Renew(LeaseId(3))]
-    refused = [call.args[0] for call in connection.send.call_args_list]
+    refused = [call.args[0] for call in connection.send_or_abort.call_args_list]
     assert refused == [CallAnswer(number, AnswerRefused(RefusedReason.OVERLOADED)) for number in (1, 3)]
 
 

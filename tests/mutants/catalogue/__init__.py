@@ -50,12 +50,14 @@ from tests.mutants.catalogue.schedulers import SCHEDULERS
 from tests.mutants.catalogue.servers import SERVERS
 from tests.mutants.catalogue.slow_disks import SLOW_WRITES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
+from tests.mutants.catalogue.standby_minimum import STANDBY_MINIMUM
 from tests.mutants.catalogue.stop_snapshots import STOP_SNAPSHOTS
 from tests.mutants.catalogue.stops import STOPS
 from tests.mutants.catalogue.topologies import TOPOLOGIES
 from tests.mutants.catalogue.transfers import TRANSFERS
 from tests.mutants.catalogue.unaware_work import UNAWARE_WORK
 from tests.mutants.catalogue.verbs import VERBS
+from tests.mutants.catalogue.voter_bursts import VOTER_BURSTS
 from tests.mutants.catalogue.waiters import WAITERS
 from tests.mutants.catalogue.write_outages import WRITE_OUTAGES
 from tests.mutants.catalogue.zab import ZAB
@@ -76,6 +78,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *LEASES,
     *REQUESTS,
     *RELAYS,
+    *VOTER_BURSTS,
     *RUN_OUTCOMES,
     *LEADERS,
     *BLOCKS,
@@ -115,6 +118,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *ZAB,
     *FENCES,
     *REPLICATION,
+    *STANDBY_MINIMUM,
     *STOP_SNAPSHOTS,
     *DATA_CLIENTS,
     *PAXOS,

@@ -42,6 +42,7 @@ from incumbent.system.response_timeout import ResponseTimeout, ResponseTimer
 from incumbent.system.tasks import start_task
 from incumbent.voter.client.pool import VoterPool
 from incumbent.voter.client.voter_connection import AnswerOutcome, VoterConnection
+from incumbent.voter.client.window import RequestWindow
 from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import LIMITS, NetworkLimits
 from incumbent.voter.transport.frames import (
@@ -74,6 +75,8 @@ TRANSFER_S: Final = 5.0
 """How long the announcement of a transfer counts. The transfer may fail, and the leader may hang later."""
 CALLS_MAX: Final = 512
 """Commands and reads in flight, well below a voter's limit for one connection. More wait here; renewals never do."""
+WINDOW_PARTS: Final = 8
+"""Large requests in flight may fill this part of a connection's write buffer, and small ones another. More wait here."""
 NS_PER_S: Final = 1_000_000_000
 CALL_ROOM_BYTES: Final = 32
 """The bytes that a call's frame adds to its request."""
@@ -121,6 +124,8 @@ class ClusterClient:
         self._transfers: dict[str, float] = {}  # by voter, when it last announced a transfer
         self._follower: asyncio.Task[None] | None = None
         self._room = asyncio.Semaphore(CALLS_MAX)
+        self._window_bytes = limits.write_buffer_bytes_max // WINDOW_PARTS
+        self._window = RequestWindow(self._window_bytes, CALLS_MAX)
         self._answered_s = 0.0  # when a command or a read last succeeded
 
     async def submit(self, command: Command, *, timeout: float) -> Result:
@@ -167,15 +172,23 @@ class ClusterClient:
         self, leader: NodeId, request: Request, origin: OriginalClient, *, timeout: float
     ) -> AnswerOutcome:
         """Send another client's request to the local voter's leader, once, and never through a third voter."""
+        size = encoded_bytes(request)
+        if size + encoded_bytes(origin) > self._limits.frame_bytes_max - CALL_ROOM_BYTES:
+            return AnswerRefused(RefusedReason.TOO_LARGE)  # the leader would close the shared connection
+        deadline = _attempt_deadline(request, timeout)
+        async with self._window.room_for(size):
+            return await self._forward(leader, request, origin, deadline)
+
+    async def _forward(
+        self, leader: NodeId, request: Request, origin: OriginalClient, deadline: float
+    ) -> AnswerOutcome:
         name = name_of(leader)
         not_sent = AnswerRefused(RefusedReason.NOT_LEADER, leader)
-        if encoded_bytes(request) + encoded_bytes(origin) > self._limits.frame_bytes_max - CALL_ROOM_BYTES:
-            return AnswerRefused(RefusedReason.TOO_LARGE)  # the leader would close the shared connection
-        if self._pool.is_closed or name not in self._local_addresses:
+        is_late = asyncio.get_running_loop().time() >= deadline
+        if is_late or self._pool.is_closed or name not in self._local_addresses:
             return not_sent
         self._follow_local()
         self._pool.addresses[name] = self._local_addresses[name]
-        deadline = _attempt_deadline(request, timeout)
         try:
             async with asyncio.timeout_at(deadline):
                 caller = self._pool.get(name) or await self._caller_while_leading(name)
@@ -185,6 +198,8 @@ class ClusterClient:
             return not_sent
         if caller is None or name != self._supposed_leader():
             return AnswerRefused(RefusedReason.NOT_LEADER)
+        if self._is_full(caller, request):
+            return not_sent
         outcome = await self._response(name, caller, caller.ask(request, origin=origin), deadline)
         if isinstance(outcome, AnswerRefused) and outcome.reason is RefusedReason.NOT_LEADER:
             self._pool.locate(leader, None)
@@ -214,9 +229,12 @@ class ClusterClient:
 
     async def _call_in_turn(self, request: Request, seconds: float) -> Result:
         """Waiting for a turn counts towards the timeout only while the cluster answers nothing."""
+        size = encoded_bytes(request)
+        if size > self._limits.frame_bytes_max - CALL_ROOM_BYTES:
+            raise _too_large(request)
         loop = asyncio.get_running_loop()
         began_s = loop.time()
-        async with self._room:
+        async with self._window.room_for(size), self._room:
             left_s = seconds - (loop.time() - max(began_s, self._answered_s))
             if left_s <= 0 < seconds:
                 raise EngineUnavailable(
@@ -227,8 +245,6 @@ class ClusterClient:
             return result
 
     async def _call(self, request: Request, seconds: float, left_s: float) -> Result:
-        if encoded_bytes(request) > self._limits.frame_bytes_max - CALL_ROOM_BYTES:
-            raise _too_large(request)
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         deadline = began_s + left_s
@@ -360,8 +376,14 @@ class ClusterClient:
             return name, f"voter {name} could not be reached in time"
         except (EngineUnavailable, Overloaded) as error:
             return name, str(error)
+        if self._is_full(caller, request):
+            return name, f"voter {name} has not read this client's earlier requests"
         future = caller.ask(request, relay=name != wanted)
         return name, await self._response(name, caller, future, deadline)
+
+    def _is_full(self, caller: VoterConnection, request: Request) -> bool:
+        """Cancelled requests leave the window, but stay in the buffer. They must not take the room of renewals and pings."""
+        return not isinstance(request, Renew) and caller.buffered_bytes > 2 * self._window_bytes
 
     async def _response(
         self, name: str, caller: VoterConnection, future: asyncio.Future[AnswerOutcome], deadline: float

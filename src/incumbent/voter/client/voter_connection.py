@@ -123,6 +123,10 @@ class VoterConnection:
     def is_open(self) -> bool:
         return self._connection.is_open
 
+    @property
+    def buffered_bytes(self) -> int:
+        return self._connection.buffered_bytes
+
     def ask(
         self, request: Request, *, relay: bool = False, origin: OriginalClient | None = None
     ) -> asyncio.Future[AnswerOutcome]:

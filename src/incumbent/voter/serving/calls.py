@@ -2,6 +2,9 @@
 
 A client can send many calls at once, and gets the answers in any order. The number of open calls is limited, per connection and in all:
 beyond the limit a call is answered OVERLOADED. If the result of a command is not known, the answer is Unknown.
+
+Responses with data wait until the client has read the earlier ones. While too many wait, new calls wait too, and a read's result is
+discarded and read again later. Renewals never wait.
 """
 
 from __future__ import annotations
@@ -16,11 +19,13 @@ from incumbent.errors import ProtocolViolation
 from incumbent.ids import name_of
 from incumbent.kv.api import KvResultCode, OperationResult, Range, ReportDigest
 from incumbent.net.address import Address
+from incumbent.net.framing import LENGTH_BYTES
 from incumbent.net.tls import voter_name
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestResult, RequestUnknown
 from incumbent.voter.loop.driver import Driver, Tell
 from incumbent.voter.serving.relay import Relay
 from incumbent.voter.serving.remote_watches import RemoteWatches
+from incumbent.voter.serving.waiting_calls import WaitingCalls
 from incumbent.voter.transport.access import AccessRules, ClientIdentity
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.voter.transport.frames import (
@@ -41,11 +46,9 @@ from incumbent.voter.transport.frames import (
     Unwatch,
     Watch,
     WatchOver,
-    encoded_bytes,
+    encode_frame,
 )
 
-ANSWER_ROOM_BYTES: Final = 32
-"""The bytes that the answer's frame adds to the result."""
 KEYS_READ_MAX: Final = 1000
 """Keys that one step of a listing checks against the access rules."""
 RENEWALS_FACTOR: Final = 2
@@ -69,15 +72,18 @@ class CallServer:
         self._in_flight = 0
         self._watches = RemoteWatches(limits.watches_max, self._access)
         self._followers: dict[FrameConnection, None] = {}  # ordered, so that simulations are repeatable
+        self._waiting: dict[FrameConnection, WaitingCalls] = {}  # of open connections that have had a backlog
 
     def on_frame(self, connection: FrameConnection, frame: Frame) -> None:
         """Handle one frame of a client. Raises ProtocolViolation on a frame that clients must not send."""
         match frame:
+            case Call() if self._must_wait(connection, frame):
+                self._postpone(connection, frame)
             case Call():
                 self._on_call(connection, frame)
             case Watch(with_keys=False) if not self._access.may_look(connection.who, frame.key, frame.end):
                 why = "no [[allow]] rule lets this client use that election"
-                _send(connection, WatchOver(frame.id, why, not_allowed=True))
+                connection.send_or_abort(WatchOver(frame.id, why, not_allowed=True))
             case Watch():
                 self._watches.begin(connection, frame, self.driver)
             case Unwatch():
@@ -85,9 +91,9 @@ class CallServer:
             case Follow():
                 self._followers[connection] = None
                 if (led := self._led()) is not None:
-                    _send(connection, led)
+                    connection.send_or_abort(led)
             case Ping():
-                _send(connection, Pong())
+                connection.send_or_abort(Pong())
             case _:
                 raise ProtocolViolation("the client sent a frame that is neither a request nor a watch")
 
@@ -105,7 +111,7 @@ class CallServer:
         self._followers = {connection: None for connection in self._followers if connection.is_open}
         if (led := self._led()) is not None:
             for connection in self._followers:
-                _send(connection, replace(led, transferring=transferring))
+                connection.send_or_abort(replace(led, transferring=transferring))
 
     def _led(self) -> LeaderAnnounced | None:
         if self.driver is None or self.driver.leadership.leader is None:
@@ -116,28 +122,49 @@ class CallServer:
             leadership.term, leadership.leader, self._addresses.get(name_of(leadership.leader))
         )
 
-    def _on_call(self, connection: FrameConnection, frame: Call) -> None:
+    def _must_wait(self, connection: FrameConnection, call: Call) -> bool:
+        if isinstance(call.request, Renew):
+            return False
+        return connection.is_backlogged or bool(self._waiting.get(connection))
+
+    def _postpone(self, connection: FrameConnection, call: Call, *, is_repeat: bool = False) -> None:
+        if connection not in self._waiting:
+            start = partial(self._on_call, connection)
+            self._waiting[connection] = WaitingCalls(connection, self._limits, start)
+            connection.on_room = partial(self._on_room, connection)
+        if not self._waiting[connection].add(call, is_repeat=is_repeat):
+            detail = "this client is not reading its responses fast enough; retry later"
+            _answer(connection, call.id, AnswerRefused(RefusedReason.OVERLOADED, detail=detail))
+
+    def _on_room(self, connection: FrameConnection) -> None:
+        if connection.is_open:
+            self._waiting[connection].resume()
+        else:
+            self._waiting.pop(connection, None)
+
+    def _on_call(self, connection: FrameConnection, frame: Call) -> bool:
+        """Returns False if the call was answered without being started."""
         if self.driver is None or self.driver.ended:
             _answer(connection, frame.id, AnswerRefused(RefusedReason.NOT_LEADER))
-            return
+            return False
         if (
             isinstance(frame.request, Renew)
             and (result := self.driver.renew_alone(frame.request.lease)) is not None
         ):
             _hold_session(connection)
             _answer(connection, frame.id, AnswerDone(result))
-            return
+            return False
         # Half of the calls are reserved for clients with a session: other clients must not delay their renewals.
         total_max = self._limits.calls_total_max // (1 if connection.holds_session else 2)
         factor = RENEWALS_FACTOR if isinstance(frame.request, Renew) else 1
         own_max = self._limits.calls_in_flight_max
         if connection.calls_in_flight >= factor * own_max or self._in_flight >= factor * total_max:
             _answer(connection, frame.id, AnswerRefused(RefusedReason.OVERLOADED))
-            return
+            return False
         who = self._access.identify(connection.who, frame.origin)
         if not self._may(connection, who, frame.request):
             _answer(connection, frame.id, AnswerRefused(RefusedReason.NOT_ALLOWED))
-            return
+            return False
         connection.calls_in_flight += 1
         self._in_flight += 1
         match frame.request:
@@ -146,6 +173,7 @@ class CallServer:
                 self._read_keys(connection, frame, replace(query, limit=limit))
             case _:
                 self._start(connection, frame, frame.request, partial(self._on_outcome, connection, frame))
+        return True
 
     def _start(self, connection: FrameConnection, call: Call, request: Request, tell: Tell) -> None:
         assert self.driver is not None
@@ -201,20 +229,34 @@ class CallServer:
             case RequestDone(result):
                 if isinstance(call.request, Renew) and result.code is KvResultCode.OK:
                     _hold_session(connection)
-                answer: AnswerDone | AnswerRefused | AnswerUnknown = AnswerDone(result)
-                most = self._limits.frame_bytes_max - ANSWER_ROOM_BYTES
-                if result.results and encoded_bytes(answer) > most:
-                    # A read changed nothing, so it can be refused. A command was applied, so its result is unknown to the client.
-                    was_read = isinstance(call.request, Read)
-                    answer = AnswerRefused(RefusedReason.TOO_LARGE) if was_read else AnswerUnknown()
+                if result.results:
+                    self._send_data(connection, call, AnswerDone(result))
+                else:
+                    _answer(connection, call.id, AnswerDone(result))
             case RequestRefused(reason, leader, detail):
                 address = None if leader is None else self._addresses.get(name_of(leader))
-                answer = AnswerRefused(reason, leader, address, detail)
+                _answer(connection, call.id, AnswerRefused(reason, leader, address, detail))
             case RequestUnknown():
-                answer = AnswerUnknown()
+                _answer(connection, call.id, AnswerUnknown())
             case _:
                 assert_never(outcome)
-        _answer(connection, call.id, answer)
+        if (waiting := self._waiting.get(connection)) is not None:
+            waiting.ended(call)
+
+    def _send_data(self, connection: FrameConnection, call: Call, answer: AnswerDone) -> None:
+        """A read changed nothing, so it can be repeated or rejected. A command was applied, so without its response the outcome is unknown."""
+        if not connection.is_open:
+            return
+        is_read = isinstance(call.request, Read)
+        if is_read and connection.is_backlogged:
+            self._postpone(connection, call, is_repeat=True)
+            return
+        data = encode_frame(CallAnswer(call.id, answer))
+        fits_frame = len(data) - LENGTH_BYTES <= self._limits.frame_bytes_max
+        if is_read and not fits_frame:
+            _answer(connection, call.id, AnswerRefused(RefusedReason.TOO_LARGE))
+        elif not (fits_frame and connection.send_in_turn(data)):
+            _answer(connection, call.id, AnswerUnknown())
 
 
 def _hold_session(connection: FrameConnection) -> None:
@@ -226,10 +268,4 @@ def _hold_session(connection: FrameConnection) -> None:
 def _answer(
     connection: FrameConnection, call: int, outcome: AnswerDone | AnswerRefused | AnswerUnknown
 ) -> None:
-    _send(connection, CallAnswer(call, outcome))
-
-
-def _send(connection: FrameConnection, frame: Frame) -> None:
-    if connection.is_open and not connection.send(frame):
-        # The client does not read its answers. If the connection closes, the client knows that the results are unknown to it.
-        connection.abort()
+    connection.send_or_abort(CallAnswer(call, outcome))

@@ -41,7 +41,7 @@ RELAYED_RENEWALS_MAX: Final = 2048
 """Open requests at which a further one is rejected. These are the leader's limits for one connection. Renewals have more
 room, so that a burst of other requests ends no session."""
 READS_AT_ONCE_MAX: Final = 32
-"""Further reads wait, so that their responses fit the leader's buffer for one connection unless they average 512 KiB."""
+"""Further reads wait, because a leader of release 0.8.0 closes a connection with over 16 MiB of responses."""
 RELAY_TIMEOUT_S: Final = 30.0
 """For a leader that responds to pings, but not to a command. Far longer than a client waits for a slow commit."""
 
@@ -49,8 +49,7 @@ RELAY_TIMEOUT_S: Final = 30.0
 class Relay:
     """One for each voter. It closes the clients that it gets from `new_client`.
 
-    The leader closes a connection whose responses pile up. So reads, which can have large ones, share no connection with
-    commands or renewals.
+    Reads can have large responses, which would delay those of commands and renewals. So they have their own connection.
     """
 
     def __init__(self, driver: Driver, new_client: Callable[[], ClusterClient]) -> None:

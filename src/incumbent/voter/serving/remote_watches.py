@@ -10,15 +10,15 @@ from incumbent.system.tasks import start_task
 from incumbent.voter.transport.access import AccessRules
 from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import FrameConnection
-from incumbent.voter.transport.frames import Watch, WatchOver, WatchWoken
+from incumbent.voter.transport.frames import Watch, WatchOver, WatchWoken, encode_frame
 
 if TYPE_CHECKING:
     from incumbent.voter.loop.driver import Driver
 
 
 class RemoteWatches:
-    """Each watch is a task. It ends with its connection, when the client ends it, or with the driver. A wake-up takes a few bytes, and several
-    changes share one. So a slow client costs little, and one that never reads loses its connection when the write buffer is full."""
+    """Each watch is a task. It ends with its connection, when the client ends it, or with the driver. While the client has a backlog, its
+    watches wait, and then report all changes in one wake-up."""
 
     def __init__(self, per_connection_max: int, access: AccessRules) -> None:
         self._access = access
@@ -35,9 +35,11 @@ class RemoteWatches:
         if watch.id in mine or watch.id < 0:
             raise ProtocolViolation(f"watch {watch.id} is already open, or its id is invalid")
         if driver is None or driver.ended:
-            connection.send(WatchOver(watch.id, "this node has not joined a cluster yet, or has stopped"))
+            connection.send_or_abort(
+                WatchOver(watch.id, "this node has not joined a cluster yet, or has stopped")
+            )
         elif len(mine) > self._max:
-            connection.send(
+            connection.send_or_abort(
                 WatchOver(
                     watch.id, f"{self._max} watches are already open, which is the limit", overloaded=True
                 )
@@ -75,10 +77,26 @@ class RemoteWatches:
                 watch.key, watch.end, watch.after, holds_session=connection.holds_session, changed=changed
             ):
                 keys = None if changed is None else changed.take()
-                if keys != () and not connection.send(WatchWoken(watch.id, keys)):
+                if keys == ():
+                    continue
+                if connection.is_backlogged:
+                    keys = None
+                    await _until_room(connection, changed)
+                if connection.is_open and not connection.send_in_turn(
+                    encode_frame(WatchWoken(watch.id, keys))
+                ):
                     connection.abort()
                     return
         except WatchLost as error:
-            connection.send(WatchOver(watch.id, str(error)))
+            connection.send_or_abort(WatchOver(watch.id, str(error)))
         except Overloaded as error:
-            connection.send(WatchOver(watch.id, str(error), overloaded=True))
+            connection.send_or_abort(WatchOver(watch.id, str(error), overloaded=True))
+
+
+async def _until_room(connection: FrameConnection, changed: ChangedKeys | None) -> None:
+    """Collect no keys meanwhile: thousands of watches would each keep their own. The next wake-up must have none."""
+    if changed is not None:
+        changed.add(None)
+    await connection.until_room()
+    if changed is not None:
+        changed.take()

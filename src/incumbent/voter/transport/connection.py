@@ -7,6 +7,7 @@ without either is unexpected.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -37,7 +38,10 @@ class NetworkLimits:
 
     frame_bytes_max: int = FRAME_BYTES_MAX
     hello_bytes_max: int = HELLO_BYTES_MAX
+    # A client that stops reading pins at most the sum of these three on a voter.
     write_buffer_bytes_max: int = 2 * FRAME_BYTES_MAX
+    waiting_responses_bytes_max: int = 8 * FRAME_BYTES_MAX
+    waiting_calls_bytes_max: int = 2 * FRAME_BYTES_MAX
     handshakes_max: int = 256  # connections without a hello; a newcomer replaces the oldest one
     clients_max: int = (
         1024  # clients with a session; and as many without one, where a newcomer replaces the oldest
@@ -59,6 +63,11 @@ class NetworkLimits:
 
 
 LIMITS: Final = NetworkLimits()
+BACKLOG_PARTS: Final = 4
+"""A connection is backlogged once this part of `waiting_responses_bytes_max` is used. The rest is for the responses of
+commands that have already started."""
+BATCH_PARTS: Final = 64
+"""Waiting frames are written in batches of this part of the write buffer, so that an urgent frame has little ahead of it."""
 
 
 class ConnectionState(Enum):
@@ -93,6 +102,9 @@ class FrameConnection(asyncio.Protocol):
         self.holds_session = False  # this connection has renewed a session
         # called at each renewal of a session, until it is None
         self.on_session: Callable[[], None] | None = None
+        self.on_room: Callable[[], None] = lambda: (
+            None
+        )  # called after waiting frames were written, and at the close
         self._limits = limits
         self._on_connected = on_connected
         self._on_frame = on_frame
@@ -100,13 +112,33 @@ class FrameConnection(asyncio.Protocol):
         self._state = ConnectionState.GREETING
         self._reader = FrameReader(limits.hello_bytes_max)
         self._out: list[bytes] = []
-        self._room = 0  # bytes that can still be queued in this turn of the event loop
+        self._out_bytes = 0
+        self._waiting: deque[bytes] = deque()  # see `send_in_turn`
+        self._waiting_bytes = 0
+        self._is_paused = False  # the transport has asked not to write more
+        self._has_room = asyncio.Event()
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
 
     @property
     def is_open(self) -> bool:
         return self._state is ConnectionState.OPEN
+
+    @property
+    def buffered_bytes(self) -> int:
+        """What `send` has accepted and the system has not yet."""
+        return self._out_bytes + (0 if self._transport is None else self._transport.get_write_buffer_size())
+
+    @property
+    def is_backlogged(self) -> bool:
+        """Whether so many frames wait that no more should be produced."""
+        return self._waiting_bytes >= self._limits.waiting_responses_bytes_max // BACKLOG_PARTS
+
+    async def until_room(self) -> None:
+        """Wait while `is_backlogged`. A closed connection has no backlog."""
+        while self.is_backlogged:
+            self._has_room.clear()
+            await self._has_room.wait()
 
     def opened(self, hello: Hello) -> None:
         """Accept the other side's hello. From now on it can send frames of full size."""
@@ -120,20 +152,60 @@ class FrameConnection(asyncio.Protocol):
     def send(self, frame: Frame) -> bool:
         """Queue `frame`. All frames of one turn of the event loop leave in one write. Returns False if the frame is not sent: the write
         buffer is full, or the connection is closing."""
-        state, transport = self._state, self._transport
+        state = self._state
         greets = state is ConnectionState.GREETING and isinstance(frame, Hello)
-        if transport is None or not (state is ConnectionState.OPEN or greets):
+        if self._transport is None or not (state is ConnectionState.OPEN or greets):
             return False
         data = encode_frame(frame)
-        if not self._out:
-            self._room = self._limits.write_buffer_bytes_max - transport.get_write_buffer_size()
-        if len(data) > self._room:
+        if self.buffered_bytes + len(data) > self._limits.write_buffer_bytes_max:
             return False
+        self._queue(data)
+        return True
+
+    def send_or_abort(self, frame: Frame) -> None:
+        """For a small frame that must not be lost silently. Only a peer that sends without reading fills the buffer with these."""
+        if self.is_open and not self.send(frame):
+            self.abort()
+
+    def send_in_turn(self, data: bytes) -> bool:
+        """Send an encoded frame that may be large. It waits until the other side has read the earlier ones, and `send` overtakes it.
+        Returns False if the frame is not sent: too many are waiting, or the connection is closing."""
+        if not self.is_open or self._waiting_bytes + len(data) > self._limits.waiting_responses_bytes_max:
+            return False
+        self._waiting.append(data)
+        self._waiting_bytes += len(data)
+        self._write_waiting()
+        return True
+
+    def _write_waiting(self) -> None:
+        assert self._transport is not None
+        while self._waiting and not self._is_paused and not self._transport.is_closing():
+            self._queue(self._next_waiting())
+            if self._out_bytes >= self._limits.write_buffer_bytes_max // BATCH_PARTS:
+                self.flush()
+
+    def _next_waiting(self) -> bytes:
+        data = self._waiting.popleft()
+        self._waiting_bytes -= len(data)
+        return data
+
+    def _queue(self, data: bytes) -> None:
         if not self._out:
             asyncio.get_running_loop().call_soon(self.flush)
         self._out.append(data)
-        self._room -= len(data)
-        return True
+        self._out_bytes += len(data)
+
+    def _on_drained(self) -> None:
+        self._write_waiting()
+        self._has_room.set()
+        self.on_room()
+
+    def _discard_unsent(self) -> None:
+        self._out.clear()
+        self._waiting.clear()
+        self._out_bytes = 0
+        self._waiting_bytes = 0
+        self._has_room.set()
 
     def refuse(self, refuse: Refuse) -> None:
         """Tell the other side what is wrong, then close."""
@@ -145,7 +217,7 @@ class FrameConnection(asyncio.Protocol):
 
     def abort(self) -> None:
         """Close at once. Queued frames are lost."""
-        self._out.clear()
+        self._discard_unsent()
         if self._transport is not None:
             self._transport.abort()
 
@@ -155,6 +227,8 @@ class FrameConnection(asyncio.Protocol):
         transport = self._transport
         if transport is None or self._state in (ConnectionState.CLOSING, ConnectionState.CLOSED):
             return
+        while self._waiting:  # a Bye can promise that every started call was answered before it
+            self._queue(self._next_waiting())
         self.flush()
         self._state = ConnectionState.CLOSING
         self.ended = True
@@ -174,6 +248,7 @@ class FrameConnection(asyncio.Protocol):
         if self._out and self._transport is not None and self._state is not ConnectionState.CLOSED:
             self._transport.write(b"".join(self._out))
         self._out.clear()
+        self._out_bytes = 0
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:
@@ -235,12 +310,20 @@ class FrameConnection(asyncio.Protocol):
         else:
             self._on_frame(self, frame)
 
+    def pause_writing(self) -> None:
+        self._is_paused = True
+
+    def resume_writing(self) -> None:
+        self._is_paused = False
+        asyncio.get_running_loop().call_soon(self._on_drained)  # not from within the transport's own write
+
     def connection_lost(self, exc: Exception | None) -> None:
         self.failure = "" if exc is None else explain(exc)
         self._state = ConnectionState.CLOSED
-        self._out.clear()
+        self._discard_unsent()
         self._cancel_timer()
         self.closed.set()
+        self.on_room()
         self._on_closed(self)
 
 
