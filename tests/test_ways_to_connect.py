@@ -144,7 +144,9 @@ WAYS = {
     "CacheRing": node("a", "enter(recipes.CacheRing(client, 'a', node='a').join())"),
     "Partitions": node("a", "enter(recipes.Partitions(client, 'a', node='a', partitions=1).join())"),
     "PartitionLogs": node("a", "recipes.PartitionLogs(client, 'a', partitions=1, **NODE).serve(print)"),
-    "Standby": node("standby/a", "recipes.Standby(client, 'a', machine=Machine(), minimum=1, **NODE).serve()"),
+    "Standby": node(
+        "standby/a", "recipes.Standby(client, 'a', machine=Machine(), minimum=1, **NODE).serve()"
+    ),
     "ShardedStandby": node(
         "standby/a/0-of-1",
         "recipes.ShardedStandby(client, 'a', nodes='a', shards=1, machine=Machine, minimum=1, **NODE).serve()",

@@ -148,7 +148,7 @@ class _SavedAsViews(_SavedWithOutputs, array_like=True):
     """Refers to the large fields of an encoded state instead of copying them."""
 
     sessions: msgspec.Raw  # type: ignore[assignment]
-    machine: msgspec.Raw  # type: ignore[assignment]
+    machine: msgspec.Raw
 
 
 def number_and_data(record: bytes) -> tuple[int, bytes]:
