@@ -113,6 +113,29 @@ async def test_changes_beside_another_member_are_announced(url, engine, heard):
         assert await heard() == ["lock/x"] * 3
 
 
+@pytest.mark.parametrize("server", ["postgresql"], indirect=True)
+async def test_a_join_at_the_back_is_announced_unless_the_group_is_a_plain_lock(engine, heard):
+    """A leader looks for preferred candidates, and the members of a ring for each other."""
+    watched = ["job", "membership/ring", SLOT, QUEUE, *(f"lock/{cell}" for cell in WATCHED_CELLS)]
+    for cell in WATCHED_CELLS:
+        await engine.write_cells(f"lock/{cell}", [CellWrite(cell, b"", None)], None)
+    for _ in range(3):
+        await heard()
+        members = [await stand(engine, group) for group in ["lock/x", *watched]]
+    assert await heard() == watched
+    await engine.leave(members[0])
+    assert await heard() == ["lock/x"]
+
+
+async def test_the_watch_of_all_groups_reports_a_join_at_the_back(url, engine):
+    await stand(engine, "lock/x")
+    await stand(engine, "lock/x")
+    async with opened(url) as dashboard, aclosing(dashboard.watch_groups()) as names:
+        assert await anext(names) is None
+        await stand(engine, "lock/x")
+        assert await asyncio.wait_for(anext(names), WAIT_S) == "lock/x"
+
+
 async def test_a_lock_is_quiet_again_after_it_was_free_once(engine, heard):
     for member in [await stand(engine, "lock/x") for _ in range(2)]:
         await engine.leave(member)

@@ -317,7 +317,8 @@ class Engine(Protocol):
         cells. With the cursor of a `Waiting`, at least one follows when the member in front, or the waiting
         member itself, is gone. One departure therefore doesn't have to wake the whole queue. For a distant
         member, that wake-up may be some seconds late while two or more are still in front. So may one for a
-        change that the only member of a lock or a semaphore makes itself (see `engines.quiet`).
+        change that the only member of a lock or a semaphore makes itself, and for a join behind a lock's first
+        waiter (see `engines.quiet`).
 
         Raises:
             WatchLost: The watch ended. Read the group again, and watch from there.

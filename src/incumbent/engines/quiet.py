@@ -11,6 +11,9 @@ The same goes for a write of another cell while the group has no members, which 
 
 The engine checks this at or after the commit. A process that joins later reads the group after the change, so no waiter
 of any release misses one. Only observers do, and they poll.
+
+On PostgreSQL, where each notification wakes every listening backend, a join is also quiet if a lock without `WATCHED_CELLS`
+already has a waiter. The holder only needs to know that there is one, and waiters only depend on the members in front.
 """
 
 from __future__ import annotations
@@ -24,12 +27,16 @@ OBSERVE_EVERY_S: Final = 0.5
 """How often observers look for quiet changes."""
 LOCK_PREFIX: Final = "lock/"
 SEMAPHORE_PREFIX: Final = "semaphore/"
-_SLOT: Final = re.compile(f"({SEMAPHORE_PREFIX}.+)/[0-9]+", re.DOTALL)
+SLOT_PATTERN: Final = f"({SEMAPHORE_PREFIX}.+)/[0-9]+"
+QUEUE_PATTERN: Final = f"{SEMAPHORE_PREFIX}(.*/)?queue"
+"""PostgreSQL evaluates both patterns too."""
+_SLOT: Final = re.compile(SLOT_PATTERN, re.DOTALL)
+_QUEUE: Final = re.compile(QUEUE_PATTERN, re.DOTALL)
 
 
 def may_be_quiet(group: str) -> bool:
     if group.startswith(SEMAPHORE_PREFIX):
-        return group.endswith("/queue") or queue_of_slot(group) is not None
+        return _QUEUE.fullmatch(group) is not None or queue_of_slot(group) is not None
     return group.startswith(LOCK_PREFIX)
 
 

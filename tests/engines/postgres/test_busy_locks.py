@@ -1,6 +1,7 @@
 """Busy locks on PostgreSQL: whom a release wakes, what a turn costs, and when a waiter can be skipped."""
 
 import asyncio
+import itertools
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing, contextmanager
 
 import psycopg
@@ -22,6 +23,9 @@ from tests.servers.postgres import STANDBY, postgres
 
 pytestmark = pytest.mark.slow
 WAIT_S = 30
+PAGES = (
+    "SELECT sum(shared_blks_hit + shared_blks_read)::float FROM pg_stat_statements WHERE query !~ 'pg_stat'"
+)
 
 
 @pytest.fixture(scope="module")
@@ -116,6 +120,47 @@ async def test_a_turn_takes_three_requests_and_wakes_only_the_next_client(server
         before = transactions()
         await engine.claim(member), await engine.claim(queue[0][2])
         assert transactions() == before, "other claims write nothing"
+
+
+async def test_a_turn_of_a_busy_lock_notifies_once(server, url, schema, engine):
+    """Each transaction that notifies wakes every listening backend of the database."""
+    queue = [(await stand(engine, "lock/busy"))[:2] for _ in range(8)]
+    with psycopg.connect(server.url(), autocommit=True) as listener:
+        listener.execute(f"LISTEN {schema}")
+        for _ in range(16):
+            session, member = queue.pop(0)
+            await engine.leave(member)
+            assert isinstance(await engine.claim(queue[0][1]), Claimed)
+            member, _ = await engine.stand(session, "lock/busy", "r", b"")
+            queue.append((session, member))
+        server.ask(f"NOTIFY {schema}, 'end'")
+        heard = listener.notifies(timeout=WAIT_S, stop_after=17)
+        assert [each.payload for each in heard] == ["lock/busy"] * 16 + ["end"]
+
+
+async def test_a_free_lock_reads_no_more_pages_as_dead_rows_pile_up_after_a_vacuum():
+    """An open snapshot, like that of pg_dump, keeps the dead rows."""
+    names = (f"lock/order-{number}" for number in itertools.count())
+
+    async def pages(cycles):
+        server.ask("SELECT pg_stat_statements_reset()")
+        for name in itertools.islice(names, cycles):
+            await cycle(engine, session, name)
+        return server.ask(PAGES)[0][0] / cycles
+
+    with postgres(shared_preload_libraries="pg_stat_statements", fsync="off", autovacuum="off") as server:
+        server.ask("CREATE EXTENSION pg_stat_statements")
+        async with opened(f"{server.url()}?timeout=30") as engine:
+            session = await new_session(engine)
+            await pages(20)
+            fresh = await pages(300)
+            server.ask("VACUUM ANALYZE")
+            await pages(10)
+            with psycopg.connect(server.url()) as dump:
+                dump.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+                await pages(600)
+                later = await pages(300)
+    assert later < 1.5 * fresh
 
 
 @pytest.mark.parametrize("how", ["leave", "remove", "skip", "end_session", "leave_others", "guardian"])
@@ -327,9 +372,26 @@ async def test_a_mark_whose_deletion_was_lost_in_a_promotion_is_void():
 # --- other roles and releases -----------------------------------------------------------------------------------------
 
 
+async def test_the_previous_release_can_send_what_a_failed_transaction_left_on_a_pooled_connection(engine):
+    """Its function passes each element to `pg_notify`, and would fail on that connection for as long as one is invalid."""
+    session, member, _ = await stand(engine, "semaphore/s/0")
+    leave = queries.only_own(queries.remove(member), engine._session_id(session.ref))
+    link = await engine._hosts.connect()
+    try:
+        statements = engine._calls._statements(link, PostgresTransaction([leave]))
+        await link.exchange(statements.partition(b"; COMMIT")[0] + b"; COMMIT")
+        (notified,) = await link.run(
+            "SELECT pg_notify(split_part(news, ' ', 1), substr(news, strpos(news, ' ') + 1)) "
+            "FROM unnest(current_setting('incumbent.news')::text[]) AS news"
+        )
+    finally:
+        await link.close()
+    assert len(notified) == 1
+
+
 async def test_a_role_can_upgrade_before_the_owner(server, url, schema, engine):
     assert functions.ANY == "stand_69cab639", "the name in 0.2.0 to 0.5.0"
-    assert ringing.ANY == "notify_8e5143f5", "the name in 0.6.0"
+    assert ringing.ANY == "notify_ff06f33e", "a new name needs an upgrade step in the changelog"
     theirs = restricted(server, url, schema)
     for name in (ringing.ANY, *ringing.NAMES.values()):
         server.ask(f"DROP FUNCTION {schema}.{name}")

@@ -6,6 +6,8 @@ FREE = "tests/leadership/campaign/test_free_locks.py"
 QUIET = "tests/engines/test_quiet_locks.py::"
 BESIDE = f"{QUIET}test_changes_beside_another_member_are_announced"
 SLOT = f"{QUIET}test_a_released_slot_is_announced_while_the_queue_has_a_member"
+BUSY = "tests/engines/postgres/test_busy_locks.py::"
+RINGING = "engines/postgres/ringing"
 REMOVAL = f"{QUIET}test_the_removal_of_a_lone_member_is_announced"
 
 
@@ -51,24 +53,59 @@ QUIET_LOCKS = (
     ),
     mutant(
         "PostgreSQL overlooks one waiter",
-        "engines/postgres/notifying",
-        "is None:\n            return self._is_watched(group, 0)\n",
-        "is None:\n            return self._is_watched(group, 1)\n",
+        RINGING,
+        "v_others := EXISTS (SELECT FROM member WHERE team = p_team);",
+        "v_others := EXISTS (SELECT FROM member WHERE team = p_team OFFSET 1);",
         f"{BESIDE}[postgresql]",
     ),
     mutant(
         "PostgreSQL overlooks a semaphore's queue",
-        "engines/postgres/notifying",
-        "self._literal(queue), 0)",
-        "self._literal(queue), 1)",
+        RINGING,
+        "'[0-9]+$', 'queue'))",
+        "'[0-9]+$', 'queue') OFFSET 1)",
         f"{SLOT}[postgresql]",
     ),
     mutant(
         "PostgreSQL evicts quietly",
-        "engines/postgres/notifying",
-        "if not operation.endswith(IF_OWN):",
-        "if False:",
+        RINGING,
+        '"v_others OR p_session IS NULL"',
+        '"v_others"',
         f"{REMOVAL}[postgresql]",
+    ),
+    mutant(
+        "PostgreSQL hides the first waiter",
+        RINGING,
+        "strpos(r_ahead, ' ') > 0",
+        "r_ahead IS NOT NULL",
+        f"{BESIDE}[postgresql]",
+    ),
+    mutant(
+        "PostgreSQL treats an election like a lock",
+        RINGING,
+        "IF {is_wanted} OR NOT ({_IS_LOCK} OR {_IS_SLOT} OR {_IS_QUEUE})\n",
+        "IF {is_wanted}\n",
+        f"{QUIET}test_other_groups_announce_every_change[postgresql-job]",
+    ),
+    mutant(
+        "PostgreSQL hides a join from an operator's command",
+        RINGING,
+        "AND name = ANY({_WATCHED_CELLS}))",
+        "AND false)",
+        f"{QUIET}test_a_join_at_the_back_is_announced_unless_the_group_is_a_plain_lock",
+    ),
+    mutant(
+        "PostgreSQL announces a join at the back",
+        RINGING,
+        " AND NOT ({_IS_LOCK} AND {follows_waiter})",
+        "",
+        f"{BUSY}test_a_turn_of_a_busy_lock_notifies_once",
+    ),
+    mutant(
+        "PostgreSQL scans its tables after a vacuum",
+        RINGING,
+        " SET enable_seqscan = off",
+        "",
+        f"{BUSY}test_a_free_lock_reads_no_more_pages_as_dead_rows_pile_up_after_a_vacuum",
     ),
     mutant(
         "Redis overlooks a waiter",

@@ -29,7 +29,7 @@ Besides the operations in `functions` and `cleanup_sql`, the schema has these op
 
     without_wal (0.5.0)   three substitutes for PostgreSQL's own functions. Their clients record a server's start as one second
                           earlier, unless a client with the real functions has already recorded that start.
-    ringing (0.6.0)       variants of the operations for busy locks.
+    ringing (0.6.0)       variants of the operations for busy locks. They have new names after 0.8.0, and store the same rows.
 """
 
 from __future__ import annotations
