@@ -273,7 +273,7 @@ def test_a_watchdog_that_does_not_listen_is_killed_before_it_acts_on_what_it_kno
 
 
 async def test_without_pidfd_there_is_none(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client_module, "process_start_ticks", lambda _: None)
+    monkeypatch.setattr(client_module, "read_own_start_ticks", lambda: None)
     with pytest.raises(Unsupported, match="pidfd"):
         await WatchdogClient.start()
 

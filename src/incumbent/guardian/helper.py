@@ -63,7 +63,7 @@ class HelperProcess:
 
     @classmethod
     async def start(cls, hello: GuardianHello, on_linked: OnLinked) -> HelperProcess:
-        """Start a helper or join a sibling's, and wait until it watches this process. Raises Unsupported.
+        """Start a helper or join a sibling's, and wait until it watches this process. Raises Unsupported, OSError.
 
         `on_linked` is called for each helper that is tried, as soon as it can be sent commands.
         """
@@ -90,16 +90,11 @@ class HelperProcess:
 
     @classmethod
     def _spawn(cls, hello: GuardianHello) -> HelperProcess:
-        try:
-            with ExitStack() as stack:
-                if is_linux():
-                    hello = replace(hello, process_fd=pidfd_open(hello.pid))
-                    stack.callback(native.close, hello.process_fd)
-                return cls(hello, spawn_module("incumbent.guardian", pass_fds=hello.descriptors))
-        except OSError as error:
-            raise Unsupported(
-                f"no guardian process could be started: {error}; failover after a crash waits for the TTL"
-            ) from error
+        with ExitStack() as stack:
+            if is_linux():
+                hello = replace(hello, process_fd=pidfd_open(hello.pid))
+                stack.callback(native.close, hello.process_fd)
+            return cls(hello, spawn_module("incumbent.guardian", pass_fds=hello.descriptors))
 
     async def greet(self, on_linked: OnLinked, link: socket.socket | None = None) -> HelperProcess:
         protocol = asyncio.StreamReaderProtocol(self._reader)

@@ -39,7 +39,8 @@ from incumbent.guardian.wire import (
 )
 from incumbent.system.backoff import Backoff
 from incumbent.system.capabilities import why_no_guardian
-from incumbent.system.process import process_start_ticks
+from incumbent.system.process import read_own_start_ticks
+from incumbent.system.shortage import is_shortage
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -50,7 +51,10 @@ END_TIMEOUT_S: Final = 60.0
 """How long the helper tries to end the sessions of a dead process. After their TTLs they have ended anyway."""
 ANSWER_TIMEOUT_S: Final = 5.0
 RESTARTS_MAX: Final = 5
-"""After this many short-lived helpers in a row, no more are started until a session is opened `LIVED_S` later."""
+"""After this many short-lived helpers in a row, no more are started until a session is opened `LIVED_S` later.
+
+Attempts that fail for a shortage of descriptors don't count, because a session may outlast the shortage by days.
+"""
 LIVED_S: Final = 60.0
 """A helper that lived this long was not short-lived."""
 RESTART_PAUSE_MIN_S: Final = 0.1
@@ -72,7 +76,8 @@ class Guardian:
         """Start the helper process in the background. Call `close` in the end.
 
         `end_timeout`, in seconds, limits how long the helper tries to end sessions. With `trees`, sessions end only when these
-        process trees are dead, too. Raises Unsupported if the kernel cannot report a death.
+        process trees are dead, too. Raises Unsupported if the kernel cannot report a death, and OSError during a
+        shortage of descriptors.
         """
         if not (0 < end_timeout < math.inf):
             raise InvalidInput(
@@ -81,7 +86,7 @@ class Guardian:
         if reason := why_no_guardian():
             raise Unsupported(f"{reason}; failover after a crash waits for the TTL")
         self._pid = os.getpid()
-        self._hello = GuardianHello(self._pid, process_start_ticks(self._pid) or 0, end_timeout)
+        self._hello = GuardianHello(self._pid, read_own_start_ticks() or 0, end_timeout)
         self._trees = trees
         self._helper: HelperProcess | None = None
         self._linked: HelperProcess | None = None  # the latest helper, which may be starting or dead
@@ -191,7 +196,12 @@ class Guardian:
         self.launched.set()
 
     async def _start_helper(self) -> HelperProcess:
-        self._helper = await HelperProcess.start(_with_trees(self._hello, self._trees), self._on_linked)
+        try:
+            self._helper = await HelperProcess.start(_with_trees(self._hello, self._trees), self._on_linked)
+        except OSError as error:
+            raise Unsupported(
+                f"no guardian process could be started: {error}; failover after a crash waits for the TTL"
+            ) from error
         return self._helper
 
     def _start_keeper(self) -> asyncio.Task[None]:
@@ -212,6 +222,9 @@ class Guardian:
                 if not (pid or restarts):
                     self._answer(STARTED, error)
                 self.launched.set()
+                if restarts and is_shortage(error):
+                    await backoff.pause()
+                    continue
             else:
                 self._answer(STARTED, None)
                 pid, started_s = helper.pid, now_s()

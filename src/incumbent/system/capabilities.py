@@ -5,27 +5,27 @@ Each function returns the reason why something is unavailable, or "" if it works
 
 from __future__ import annotations
 
-import errno
 import os
 import sys
-from typing import Final
 
 from incumbent.errors import Unsupported
 from incumbent.system import native
 from incumbent.system.clock import BoottimeClock, TimerFd, boot_id
 from incumbent.system.helper_call import interpreter
 from incumbent.system.linux import is_macos_or_windows
-from incumbent.system.process import pid_namespace, process_start_ticks
+from incumbent.system.process import pid_namespace, read_own_start_ticks
+from incumbent.system.shortage import is_shortage
 from incumbent.system.syscalls import has_pidfd, memfd_create, pidfd_open, pidfd_send_signal
-
-_TEMPORARY: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 
 def why_no_proof_of_death() -> str:
     """For the fast failover."""
     if not is_macos_or_windows() and not has_pidfd():
         return "pidfd_open is missing or forbidden (it needs Linux 5.3)"
-    return "" if pid_namespace(process_start_ticks(os.getpid())) else "/proc is not mounted"
+    try:
+        return "" if pid_namespace(read_own_start_ticks()) else "/proc is not mounted"
+    except OSError as error:
+        return _unless_temporary("reading /proc", error)
 
 
 def why_no_guardian() -> str:
@@ -71,6 +71,8 @@ def why_no_resume() -> str:
         boot_id()
     except Unsupported as error:
         return _why_not_linux() or str(error)
+    except OSError as error:
+        return _why_not_linux() or _unless_temporary("reading boot_id", error)
     return _why_not_linux()
 
 
@@ -84,4 +86,4 @@ def _why_no_helper() -> str:
 
 
 def _unless_temporary(calls: str, error: OSError) -> str:
-    return "" if error.errno in _TEMPORARY else f"{calls} fails ({os.strerror(error.errno or 0)})"
+    return "" if is_shortage(error) else f"{calls} fails ({os.strerror(error.errno or 0)})"

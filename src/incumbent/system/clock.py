@@ -82,11 +82,11 @@ def wall_ms() -> int:
 def boot_id() -> str:
     """The id of this host's present boot. Times of the clock can be compared only within one boot.
 
-    Raises Unsupported on a platform without such an id.
+    Raises Unsupported on a platform without such an id, and OSError if it can't be read at the moment.
     """
     try:
         return BOOT_ID.read_text().strip()
-    except OSError as error:
+    except (FileNotFoundError, PermissionError) as error:
         raise Unsupported("this platform cannot detect a reboot (no boot_id in /proc)") from error
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 from typing import Final
@@ -9,6 +10,7 @@ from typing import Final
 from incumbent.errors import Unsupported
 from incumbent.system import native
 from incumbent.system.linux import is_macos_or_windows
+from incumbent.system.shortage import is_shortage
 from incumbent.system.syscalls import has_pidfd, pidfd_open
 
 PID_NAMESPACE: Final = Path("/proc/self/ns/pid")
@@ -29,6 +31,9 @@ if sys.platform == "win32":
         finally:
             windows.close_handle(process)
 
+    def read_own_start_ticks() -> int | None:
+        return process_start_ticks(os.getpid())
+
 else:
 
     def process_start_ticks(pid: int) -> int | None:
@@ -37,9 +42,21 @@ else:
         None if there is no such process, or no /proc.
         """
         try:
-            stat = Path(f"/proc/{pid}/stat").read_bytes()  # the name of a command can hold any bytes
+            return _read_start_ticks(pid)
         except OSError:
             return None
+
+    def read_own_start_ticks() -> int | None:
+        """The same for this process. Raises OSError during a shortage, because callers take None for a lack of /proc."""
+        try:
+            return _read_start_ticks(os.getpid())
+        except OSError as error:
+            if is_shortage(error):
+                raise
+            return None
+
+    def _read_start_ticks(pid: int) -> int:
+        stat = Path(f"/proc/{pid}/stat").read_bytes()  # the name of a command can hold any bytes
         # The name can hold blanks and brackets, so split at the last closing bracket.
         return int(stat.rpartition(b")")[2].split()[STAT_START_TIME])
 

@@ -11,6 +11,7 @@ from typing import Final
 
 from incumbent.system import native
 from incumbent.system.linux import is_linux, os, signal
+from incumbent.system.shortage import is_shortage
 
 _PIDFD_SEND_SIGNAL: Final = 424
 _PIDFD_OPEN: Final = 434
@@ -24,7 +25,7 @@ def has_pidfd() -> bool:
     try:
         native.close(pidfd_open(os.getpid()))
     except OSError as error:
-        return error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these are temporary
+        return is_shortage(error)
     return True
 
 

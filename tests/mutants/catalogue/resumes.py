@@ -17,6 +17,7 @@ OF_RESUME: Final = "tests/leadership/core/test_session_file.py"
 ALIVE: Final = "tests/guardian/sidecar/test_alive.py"
 DEAD: Final = "tests/guardian/sidecar/test_dead.py"
 DEFERRED: Final = "tests/guardian/test_deferred.py"
+SHORTAGE: Final = "tests/guardian/test_shortage.py"
 OF_LIFELOCK: Final = "tests/system/test_process_lock.py"
 
 RESUMES: Final[tuple[Mutant, ...]] = (
@@ -222,5 +223,40 @@ RESUMES: Final[tuple[Mutant, ...]] = (
         "self._untold[ref] = release_delay",
         "self._untold[ref] = 0.0",
         (suite(DEFERRED),),
+    ),
+    Mutant(
+        "a shortage of descriptors loses the guardian",
+        WATCHES,
+        "elif self._untold:",
+        "elif False:",
+        (suite(f"{SHORTAGE}::test_a_lock_that_was_taken_during_a_shortage_gets_its_guardian_afterwards"),),
+    ),
+    Mutant(
+        "a shortage of descriptors looks like a lack of /proc",
+        "system/process.py",
+        "if is_shortage(error):",
+        "if False:",
+        (suite(f"{SHORTAGE}::test_a_shortage_is_not_taken_for_a_limit_of_the_platform"),),
+    ),
+    Mutant(
+        "a shortage of descriptors looks like a lack of boot_id",
+        "system/clock.py",
+        "except (FileNotFoundError, PermissionError) as error:",
+        "except OSError as error:",
+        (suite(f"{SHORTAGE}::test_a_shortage_is_not_taken_for_a_limit_of_the_platform"),),
+    ),
+    Mutant(
+        "a shortage of descriptors uses up the guardian's restarts",
+        "guardian/supervisor.py",
+        "if restarts and is_shortage(error):",
+        "if False:",
+        (suite(f"{SHORTAGE}::test_a_shortage_does_not_use_up_the_attempts_to_start_a_helper"),),
+    ),
+    Mutant(
+        "a shortage of descriptors keeps a session out of the resume file",
+        RESUME,
+        "if self._own and is_shortage(error):",
+        "if False:",
+        (suite(f"{SHORTAGE}::test_a_session_reaches_the_resume_file_after_a_shortage"),),
     ),
 )

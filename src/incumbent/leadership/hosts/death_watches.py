@@ -20,6 +20,7 @@ from incumbent.leadership.support.environment import Environment, log
 from incumbent.system import native
 from incumbent.system.fork import OwningProcess, delaying_forks
 from incumbent.system.portal import Portal
+from incumbent.system.shortage import is_shortage
 
 if TYPE_CHECKING:
     from incumbent.guardian.supervisor import Guardian
@@ -60,7 +61,10 @@ class DeathWatches:
         return session_file
 
     async def add_sidecar(self, *, is_needed: bool) -> None:
-        """Save the sessions where `incumbent guard` finds them. A failure only costs time, so it is logged."""
+        """Save the sessions where `incumbent guard` finds them. A failure only costs time, so it is logged.
+
+        A shortage of descriptors is raised instead, so that a later attempt to connect gets the sidecar.
+        """
         directory = container.guard_directory()
         if directory is None:
             if is_needed and container.in_container():
@@ -74,6 +78,8 @@ class DeathWatches:
             if self._trees is not None:
                 self._stack.enter_context(container.offering_proof(beside(path, SOCKET)))
         except (IncumbentError, OSError) as error:
+            if is_shortage(error):
+                raise
             log.warning(
                 "%s cannot be used, so if this container is killed, failover waits for the TTL: %s. "
                 "Set it to a volume that this user can write to",
@@ -82,7 +88,10 @@ class DeathWatches:
             )
 
     async def add_guardian(self, *, required: bool) -> None:
-        """Raises Unsupported if it is `required`. Only then, or for a supervisor, does this wait for it to start."""
+        """Raises Unsupported if it is `required`. Only then, or for a supervisor, does this wait for it to start.
+
+        In both cases it raises during a shortage of descriptors.
+        """
         if not required and self._trees is None:
             self._deferred = _DeferredGuardian(self._scheme, self._world)
             self._stack.push_async_callback(self._deferred.close)
@@ -93,7 +102,7 @@ class DeathWatches:
         try:
             guardian = await Guardian.start(trees=self._trees)
         except Unsupported as error:
-            if required:
+            if required or is_shortage(error):
                 raise
             log.warning("no guardian: %s", error)
             return
@@ -138,7 +147,8 @@ class _Guarded:
 class _DeferredGuardian:
     """A guardian that starts on request, or `GUARDIAN_DELAY_S` after the first session was opened.
 
-    The application may block its event loop, so the timer and the guardian are on threads of ours.
+    The application may block its event loop, so the timer and the guardian are on threads of ours. A launch that fails for a
+    shortage of descriptors sets the same timer again, for as long as there is a session to guard.
     """
 
     def __init__(self, scheme: str, world: Environment) -> None:
@@ -146,7 +156,8 @@ class _DeferredGuardian:
         self._owner = OwningProcess()
         self._untold = dict[Ref, float]()  # sessions and their release delays
         self._lock = native.new_lock()
-        self._may_launch, self._was_created = True, False
+        self._is_closed = False
+        self._is_settled = False  # the guardian exists, or never will
         self._shared_portal = Portal.current()  # a blocking cluster already has one
         self._portal: Portal | None = None  # set by the launch
         self._guardian: Guardian | None = None
@@ -159,9 +170,8 @@ class _DeferredGuardian:
 
     async def watch(self, ref: Ref, release_delay: float, ttl: float) -> None:
         self._longest_s = max(self._longest_s, ttl + release_delay)
-        if self._may_launch and not self._untold:
-            due_ns = self._world.clock.now_ns() + round(GUARDIAN_DELAY_S * NS_PER_S)
-            self._world.deadlines.set(self, due_ns, self._launch)
+        if not (self._is_settled or self._untold):
+            self._launch_later()
         self._untold[ref] = release_delay
         await self._call()
 
@@ -172,25 +182,38 @@ class _DeferredGuardian:
     async def close(self) -> None:
         self._world.deadlines.clear(self)
         with self._lock:
-            self._may_launch = False
+            self._is_closed = True
         try:
             await self._call(lambda guardian: guardian.close(self._longest_s))
         finally:
+            self._is_settled = True
             if self._portal is not None and self._portal is not self._shared_portal:
                 self._portal.close()
+
+    def _launch_later(self) -> None:
+        if not self._is_closed:
+            due_ns = self._world.clock.now_ns() + round(GUARDIAN_DELAY_S * NS_PER_S)
+            self._world.deadlines.set(self, due_ns, self._launch)
 
     def _launch(self) -> None:
         """Thread-safe, and short enough for the timer's thread."""
         if not self._owner.is_current:
             return  # the exit of a forked child would end the parent's sessions
         with self._lock:
-            if self._may_launch:
-                self._may_launch = False
+            if not (self._is_closed or self._is_settled):
                 try:
-                    self._portal = self._shared_portal or Portal()
+                    self._portal = self._portal or self._shared_portal or Portal()
                     self._portal.soon(self._catch_up)
                 except (Unsupported, OSError) as error:
-                    log.warning("no guardian: %s", error)
+                    self._on_failed_launch(error)
+
+    def _on_failed_launch(self, error: Exception) -> None:
+        if not is_shortage(error):
+            self._is_settled = True
+            log.warning("no guardian: %s", error)
+        elif self._untold:  # otherwise the next session sets the timer
+            log.debug("no guardian yet: %s", error)
+            self._launch_later()
 
     async def _call(self, action: Callable[[Guardian], Awaitable[object]] | None = None) -> None:
         """After the launch, update the guardian on its event loop, and run `action` there."""
@@ -204,19 +227,24 @@ class _DeferredGuardian:
             await self._portal.call_async(run())
 
     def _catch_up(self) -> None:
-        if not self._was_created:
-            self._was_created = True
+        if not self._is_settled:
             try:
                 with delaying_forks():
                     from incumbent.guardian.supervisor import Guardian
 
                     self._guardian = Guardian()
-            except (Unsupported, ImportError) as error:  # the package can be replaced while a process runs
-                log.warning("no guardian: %s", error)
+                self._is_settled = True
+            except (
+                Unsupported,
+                OSError,
+                ImportError,
+            ) as error:  # the package can be replaced while a process runs
+                self._on_failed_launch(error)
+        if self._guardian is None:
+            return
         for ref, release_delay in self._untold.copy().items():
             self._untold.pop(ref, None)
             try:
-                if self._guardian is not None:
-                    self._guardian.tell(self._scheme, ref, release_delay)
+                self._guardian.tell(self._scheme, ref, release_delay)
             except IncumbentError as error:
                 log.warning(UNGUARDED, error)
