@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import math
+import sys
+import threading
 from datetime import timedelta
 from decimal import Decimal
 
 import pytest
 
-from incumbent.durations import seconds
+import incumbent
+from incumbent.durations import FOREVER_S, seconds
 from incumbent.errors import InvalidInput
 
 
@@ -52,6 +55,7 @@ def test_what_is_taken(value, meant) -> None:
         0,
         timedelta(0),
         10**400,
+        1e308,
     ],
 )
 def test_what_is_refused_names_the_field(value) -> None:
@@ -66,3 +70,28 @@ def test_bounds_are_told() -> None:
     for outside in (1.9, "4s"):
         with pytest.raises(InvalidInput, match="at least 2 and at most 3"):
             seconds("ttl", outside, 2, 3)
+
+
+@pytest.mark.parametrize("forever", [sys.maxsize, timedelta.max, threading.TIMEOUT_MAX])
+def test_the_usual_ways_to_write_forever_are_valid(forever, tmp_path, caplog) -> None:
+    assert seconds("timeout", forever) == FOREVER_S
+    with (
+        incumbent.Client(f"local://{tmp_path}/e", guardian=False) as client,
+        client.lock("l", max_hold=forever).hold(timeout=forever) as term,
+    ):
+        assert term.is_valid
+    assert not caplog.records
+
+
+def test_long_periods_are_unchanged() -> None:
+    assert seconds("every", "366d") == 366 * 86400
+    assert seconds("retention_age", timedelta(days=30 * 365)) == 30 * 365 * 86400
+
+
+def test_a_number_that_would_overflow_is_rejected_wherever_it_is_passed(tmp_path) -> None:
+    with pytest.raises(InvalidInput, match=r"max_hold.*at most 1e\+19"):
+        incumbent.Client(f"local://{tmp_path}/e").lock("l", max_hold=1e308)
+    with pytest.raises(InvalidInput, match="preempt_delay"):
+        incumbent.Preference(preempt_delay=1e308)
+    with pytest.raises(InvalidInput, match="busy_timeout"):
+        incumbent.Client(f"local://{tmp_path}/e?busy_timeout=1e308").lock("l").acquire()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import re
 from typing import Final, Protocol, TypeAlias
 
@@ -10,6 +9,10 @@ from incumbent.errors import InvalidInput
 
 DEFAULT_TTL_S: Final = 30.0
 """It outlasts the restart of a server. Public signatures repeat it, for editors and the reference."""
+SECONDS_MAX: Final = 1e19
+"""The largest valid number. It admits `sys.maxsize` and `timedelta.max`, which programs pass to mean "forever"."""
+FOREVER_S: Final = 36_525 * 86400.0
+"""Longer durations count as these 100 years, because timers overflow at 292."""
 UNITS: Final = {
     **dict.fromkeys(("ms", "millisecond", "milliseconds"), 0.001),
     **dict.fromkeys(("", "s", "sec", "second", "seconds"), 1.0),
@@ -35,18 +38,20 @@ Duration: TypeAlias = float | str | TimeDelta
 """A number of seconds, a string such as ``"5s"`` or ``"500 ms"``, or a `datetime.timedelta`."""
 
 
-def seconds(field: str, value: Duration, least: float | None = None, most: float = math.inf) -> float:
-    """`value` in seconds: finite, and from `least` to `most`. Without `least` it must be above 0. Raises InvalidInput that names
-    `field`."""
+def seconds(field: str, value: Duration, least: float | None = None, most: float = SECONDS_MAX) -> float:
+    """Return `value` in seconds, up to `FOREVER_S`.
+
+    Raises InvalidInput for `field` unless it is from `least` to `most`. Without `least` it must be above 0.
+    """
     found = _seconds(value)
     if found is None:
         fix = TEXT_FIX if isinstance(value, str) else OBJECT_FIX
         raise InvalidInput(field, f"{value!r} is not a duration", fix)
-    if not (found > 0 if least is None else found >= least) or found > most or found == math.inf:
+    if not (found > 0 if least is None else found >= least) or found > most:
         lower = "above 0" if least is None else f"at least {least:g}"
-        upper = "" if most == math.inf else f" and at most {most:g}"
+        upper = "" if found <= most == SECONDS_MAX else f" and at most {most:g}"
         raise InvalidInput(field, f"is {value!r}", f"use a number of seconds that is {lower}{upper}")
-    return found
+    return min(found, FOREVER_S)
 
 
 def _seconds(value: object) -> float | None:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl, quote, unquote
 
+from incumbent import durations
 from incumbent.engines.sentinel_url import SENTINEL_SCHEME, rewrite_sentinel_url
 from incumbent.engines.socket_url import SOCKET_FORM, SOCKET_SCHEME, rewrite_socket_url
 from incumbent.errors import InvalidInput
@@ -126,14 +127,11 @@ class EngineUrl:
         if text is None:
             return default
         try:
-            value = float(text)
-        except ValueError:
-            value = -1.0
-        if not 0.0 < value < float("inf"):
+            return durations.seconds(option, float(text))
+        except (ValueError, InvalidInput) as error:
             raise InvalidInput(
                 "url", f"{option}={text!r} is not a duration", "use a number of seconds greater than 0"
-            )
-        return value
+            ) from error
 
     def either(self, option: str, elsewhere: str | None) -> str | None:
         """A value that can be given as this option or elsewhere in the URL.

@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from incumbent.durations import SECONDS_MAX
 from incumbent.errors import InvalidInput
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.reasons import Reason
@@ -67,9 +68,11 @@ class Preference:
             )
         if self.stickiness < 0:
             raise InvalidInput("stickiness", f"is {self.stickiness}", "use 0 or more")
-        if self.preempt_delay is not None and not 0 < self.preempt_delay < float("inf"):
+        if self.preempt_delay is not None and not 0 < self.preempt_delay <= SECONDS_MAX:
             raise InvalidInput(
-                "preempt_delay", f"is {self.preempt_delay}", "use more than 0 seconds, or None"
+                "preempt_delay",
+                f"is {self.preempt_delay}",
+                f"use more than 0 and at most {SECONDS_MAX:g} seconds, or None",
             )
         try:
             msgspec.convert(dict(self.tags), dict[str, str])
