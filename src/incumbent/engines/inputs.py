@@ -59,6 +59,15 @@ def check_name(field: str, name: str) -> str:
     return name
 
 
+def prefixed_name(prefix: str, name: object, suffix: str = "") -> str:
+    """Return the full name of a recipe's group or cell. If that is too long, the error counts only the user's `name`."""
+    size = len(f"{name}".encode(errors="replace"))
+    most = NAME_BYTES_MAX - len(prefix + suffix)
+    if size > most:
+        raise InvalidInput("name", f"has {size} bytes", f"use at most {most} bytes of UTF-8")
+    return f"{prefix}{name}{suffix}"
+
+
 def check_cell_name(cell: str | None) -> str | None:
     """The name of the cell that a claim brings, or None."""
     return cell if cell is None else check_name("cell", cell)

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from incumbent.durations import Duration, seconds
+from incumbent.engines.inputs import prefixed_name
 from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.blocking.remote import Remote
@@ -40,7 +41,7 @@ class BaseLock(Lockable[Term]):
         max_hold: Duration | None = None,
         ttl: Duration | None = None,
     ) -> None:
-        request = HoldRequest(f"lock/{name}", reentrant=reentrant)
+        request = HoldRequest(prefixed_name("lock/", name), reentrant=reentrant)
         options = {"name": request.name, "candidate": holder, "fenced": fenced, "ttl": ttl}
         make = partial(_election, options, history=history, max_hold=checked_max_hold(max_hold))
         super().__init__(cluster, name, make, request, block=new_run, try_block=try_run)

@@ -15,6 +15,7 @@ from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 
 from incumbent.engines.api import Roster
+from incumbent.engines.inputs import prefixed_name
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.hosts.hold import Hold, HoldRequest, LoopHold
@@ -69,7 +70,9 @@ class Membership:
 
     def __init__(self, cluster: Cluster, name: str, *, member: str | None = None) -> None:
         self._context = context_of(cluster)
-        as_election = cluster.election(f"membership/{name}", candidate=member)  # which checks the names
+        as_election = cluster.election(
+            prefixed_name("membership/", name), candidate=member
+        )  # checks the names
         self._group, self.member = as_election.name, as_election.candidate
         self.name = name
         self._stay: LastingMember | None = None

@@ -1,0 +1,28 @@
+"""The error for a long name states the limit of the name that the user passed, without the recipe's prefix."""
+
+import pytest
+
+import incumbent
+from incumbent.errors import InvalidInput
+from incumbent.recipes import LeaderValue, Lock, Membership, Schedule, Semaphore, Sequence
+
+RECIPES = {
+    "lock": (1019, Lock),
+    "semaphore": (1008, lambda cluster, name: Semaphore(cluster, name, 128)),
+    "schedule": (1015, lambda cluster, name: Schedule(cluster, name, every="1h")),
+    "membership": (1013, Membership),
+    "sequence": (1005, lambda cluster, name: Sequence(cluster, "e", name)),
+    "value": (1008, lambda cluster, name: LeaderValue(cluster, "e", name)),
+}
+
+
+@pytest.mark.parametrize(("most", "make"), RECIPES.values(), ids=RECIPES)
+async def test_the_stated_limit_is_the_real_one(tmp_path, most, make):
+    async with incumbent.connect(f"local://{tmp_path}/e", guardian=False) as cluster:
+        longest = make(cluster, "x" * most)
+        if isinstance(longest, (Lock, Semaphore)):
+            async with longest.hold():
+                pass
+        for size in (most + 1, 2000):
+            with pytest.raises(InvalidInput, match=f"has {size} bytes.*at most {most} bytes"):
+                make(cluster, "ü" + "x" * (size - 2))
