@@ -9,8 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from incumbent import Client
 from incumbent.cli import main
 from incumbent.cli.serve.settings import settings
+from incumbent.errors import InvalidInput, StorageCorrupt
+from incumbent.storage import identity
 
 HISTORY = (
     '{"event": "elected", "time_ns": 1, "election": "zoë", "candidate": "a", "process": "p", "token": 1, "deadline_ns": 9}\n'
@@ -48,3 +51,37 @@ def test_the_locale_does_not_matter(tmp_path: Path) -> None:
         command = [sys.executable, "-m", "incumbent", "check", *arguments]
         done = subprocess.run(command, input=given, env=environment, capture_output=True, check=False)
         assert (done.returncode, done.stderr) == (0, b"")
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["node = " + "[" * 100_000, "node = " + "{a=" * 100_000, "node" + ".a" * 5000 + " = 1"],
+    ids=["arrays", "tables", "keys"],
+)
+def test_a_deeply_nested_configuration_gives_one_line(tmp_path, capsys, text) -> None:
+    file = tmp_path / "incumbent.toml"
+    file.write_text(text)
+    assert main(["serve", "--config", str(file)]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "nested too deeply" in line
+
+
+def test_a_deeply_nested_identity_is_reported_as_damage(tmp_path) -> None:
+    (tmp_path / identity.FILE_NAME).write_text("[" * 1_000_000)
+    with pytest.raises(InvalidInput, match="cannot be read"):
+        identity.open_existing(tmp_path)
+    with pytest.raises(StorageCorrupt, match="cannot be read"):
+        identity.open_identity(tmp_path, "c", "a")
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_output_to_a_full_disk_gives_one_line_and_the_exit_code_of_a_failure(tmp_path: Path) -> None:
+    url = f"local://{tmp_path}/e"
+    command = [sys.executable, "-m", "incumbent", "list", url]
+    buffered = os.environ | {"PYTHONUNBUFFERED": ""}
+    with Client(url, guardian=False) as client, client.lock("l"), Path("/dev/full").open("w") as full:
+        done = subprocess.run(command, env=buffered, stdout=full, stderr=subprocess.PIPE, check=False)
+        both = subprocess.run(command, env=buffered, stdout=full, stderr=full, check=False)
+    assert done.stderr == b"incumbent: the output cannot be written: [Errno 28] No space left on device\n"
+    assert done.returncode == both.returncode == 2

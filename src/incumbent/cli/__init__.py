@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
 from io import TextIOWrapper
-from typing import Any, Final
+from typing import Any, Final, TextIO
 
 from incumbent.cli import (
     certificates,
@@ -58,8 +58,27 @@ def main(argv: Sequence[str] | None = None) -> int:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")  # names may have characters that this locale lacks
+    try:
+        try:
+            return _run(list(sys.argv[1:] if argv is None else argv))
+        finally:  # also after `--help`, which raises SystemExit
+            if sys.stdout is not None:
+                sys.stdout.flush()
+    except KeyboardInterrupt:
+        return EXIT_INTERRUPTED
+    except BrokenPipeError:  # as in `incumbent … | head`
+        _flush_or_discard(sys.stdout)
+        return EXIT_CLOSED_PIPE
+    except OSError as error:
+        # The command may have done its work, so the message must not suggest that it was rejected.
+        what = "" if _flush_or_discard(sys.stdout) else "the output cannot be written: "
+        _report(f"{what}{error}")
+        return EXIT_ERROR
+
+
+def _run(argv: list[str]) -> int:
     parser = build_parser()
-    words, program = without_program(list(sys.argv[1:] if argv is None else argv))
+    words, program = without_program(argv)
     words = [_as_utf8(each) for each in words]
     if not words:
         parser.print_help(sys.stderr)
@@ -71,18 +90,27 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         module, _, function = arguments.run.partition(":")
         code: int = getattr(import_module(module), function)(arguments)
-        if sys.stdout is not None:
-            sys.stdout.flush()
     except IncumbentError as error:
-        print(one_line(f"incumbent: {error}"), file=sys.stderr)
+        _report(str(error))
         return EXIT_ERROR
-    except KeyboardInterrupt:
-        return EXIT_INTERRUPTED
-    except BrokenPipeError:  # as in `incumbent … | head`
-        # Python flushes standard output once more when it exits, and would print an error.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return EXIT_CLOSED_PIPE
     return code
+
+
+def _report(message: str) -> None:
+    with suppress(OSError):  # standard error may be on the same full disk
+        print(one_line(f"incumbent: {message}"), file=sys.stderr)
+    _flush_or_discard(sys.stderr)
+
+
+def _flush_or_discard(stream: TextIO | None) -> bool:
+    """Return whether everything was written. Otherwise Python would try again at its exit, print an error and exit with 120."""
+    if stream is not None:
+        try:
+            stream.flush()
+        except OSError:
+            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
+            return False
+    return True
 
 
 def without_program(words: list[str]) -> tuple[list[str], list[str]]:

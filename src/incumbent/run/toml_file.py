@@ -19,6 +19,10 @@ def read_toml(option: str, file: str) -> dict[str, Any]:
         return tomllib.loads(read_text(option, file, bytes_max=BYTES_MAX))
     except ValueError as error:
         raise InvalidInput(option, f"{file} is not valid TOML: {error}", "correct the syntax") from error
+    except RecursionError as error:
+        raise InvalidInput(
+            option, f"{file} is nested too deeply", "check that this is the right file"
+        ) from error
 
 
 @contextmanager

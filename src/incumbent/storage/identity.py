@@ -100,7 +100,7 @@ def open_existing(data_dir: Path) -> Identity:
     try:
         content = json.loads((data_dir / FILE_NAME).read_bytes())
         owner = content["cluster"], str(content["node"]), content.get("protocol", FIRST_PROTOCOL)
-    except (OSError, ValueError, KeyError, TypeError) as error:
+    except (OSError, ValueError, KeyError, TypeError, RecursionError) as error:
         problem = f"{data_dir / FILE_NAME} cannot be read ({describe_damage(error)})"
         raise InvalidInput("file", problem, "specify a backup, or a voter's data directory") from error
     return open_identity(data_dir, *owner)
@@ -188,7 +188,7 @@ def _read(path: Path, cluster: ClusterName, node: str, protocol: str) -> tuple[D
         )
         disk = DiskId(content["disk"])
         written_by = content["protocol"] if version == PROTOCOL_FORMAT else FIRST_PROTOCOL
-    except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+    except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise StorageCorrupt(
             f"{file} cannot be read ({describe_damage(error)}); this node must not vote without its identity"
         ) from error

@@ -43,7 +43,7 @@ def run(arguments: argparse.Namespace) -> int:
         own_start_ticks()
         signals.block()
         return _run_one(arguments) if arguments.config is None else _run_all(arguments)
-    except IncumbentError as error:
+    except (IncumbentError, OSError) as error:
         _say(str(error))
         return EXIT_OWN_ERROR
 
