@@ -5,7 +5,7 @@ Ours and the baseline alternate, so that other load slows both alike. A ratio is
 and the median of neighbouring rounds. The run fails if two clients hold a lock at the same time.
 
 Four parts only run if `--part` names them: `fleets` and `listeners`, which `bench.locks.support.fleet_parts` describes, `snapshot` from
-`bench.locks.support.snapshot_part`, and `busy`, which compares a contended lock with that of `--release`.
+`bench.locks.support.snapshot_part`, and `busy`, which compares a contended lock with that of `--release` or `--commit`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import sys
 import time
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -23,7 +23,7 @@ from itertools import chain, pairwise
 from statistics import mean, median
 from typing import Final, NamedTuple, TypeVar
 
-from tests.releases.trees import PREVIOUS, ROOT, released_tree, releases
+from tests.releases.trees import PREVIOUS, ROOT, extract, released_tree, releases
 from tests.servers import family
 from tests.servers.packages import FetchFailed, NotAvailable
 from tests.servers.postgres import postgres
@@ -31,7 +31,7 @@ from tests.servers.postgres import postgres
 from bench.locks.support import fleet_parts, snapshot_part
 from bench.locks.support.client import Client, Turn, Work, clients, new_name, preload
 from bench.locks.support.fleet_parts import FleetPlan
-from bench.locks.support.servers import default_server
+from bench.locks.support.servers import Server, default_server
 from bench.locks.support.workers import Load
 from bench.support.relay import delay_for, delayed_in_thread, round_trip_s
 from bench.support.report import machine, markdown, parser, percentile
@@ -67,7 +67,16 @@ OPTIONAL_TABLES: Final = (
     fleet_parts.TABLES
     | snapshot_part.TABLES
     | {
-        "busy": ("Engine", "Processes", "Cycles/s", "The release", "Ratio", "Fairness", "The release"),
+        "busy": ("Engine", "Processes", "Cycles/s", "Before", "Ratio", "Lowest ratio", "Fairness", "Before"),
+        "busy rounds": (
+            "Engine",
+            "Processes",
+            "Slowest (cycles/s)",
+            "Before",
+            "Server CPU (ms)",
+            "Before",
+            "Ratio",
+        ),
     }
 )
 WORK_S: Final = 0.001
@@ -79,6 +88,7 @@ FLUSH_US: Final = 10_000
 ROUND_TRIP_S: Final = 0.001
 START_S: Final = 0.05
 """Time for a command to reach all clients."""
+WARM_UP_ROUNDS_MAX: Final = 10
 BLOCKED_S_MAX: Final = 2 * TTL_S
 
 
@@ -95,10 +105,23 @@ class Sizes:
     fleet: FleetPlan = field(default_factory=FleetPlan)
     release: str | None = None
     snapshot_locks: int = 4000
+    commit: str | None = None
+    warm_up_cycles: int = 12
+    """For each process. A PostgreSQL backend plans a statement again in each of its first five calls."""
 
 
 TINY: Final = Sizes(
-    1, 0.3, 1, 0.02, (3,), 2, 2, 1.0, FleetPlan((3,), 2, seconds=0.5, listeners=3), snapshot_locks=20
+    1,
+    0.3,
+    1,
+    0.02,
+    (3,),
+    2,
+    2,
+    1.0,
+    FleetPlan((3,), 2, seconds=0.5, listeners=3),
+    snapshot_locks=20,
+    warm_up_cycles=1,
 )
 
 
@@ -106,6 +129,7 @@ class Contention(NamedTuple):
     per_s: float
     p99_wait_ms: float
     fairness: float
+    cycles: int  # including those outside the window
 
 
 def alternate(trials: Mapping[K, Callable[[], T]], rounds: int) -> dict[K, list[T]]:
@@ -117,8 +141,10 @@ def alternate(trials: Mapping[K, Callable[[], T]], rounds: int) -> dict[K, list[
     return results
 
 
-def ratio(ours: Sequence[float], theirs: Sequence[float]) -> str:
-    return f"{median(a / b if b else float('inf') for a, b in zip(ours, theirs, strict=True)):.2f}"
+def ratio(
+    ours: Sequence[float], theirs: Sequence[float], pick: Callable[[Iterable[float]], float] = median
+) -> str:
+    return f"{pick(a / b if b else float('inf') for a, b in zip(ours, theirs, strict=True)):.2f}"
 
 
 def summarize(turns: Sequence[Sequence[Turn]], began_s: float, seconds: float) -> Contention:
@@ -130,7 +156,9 @@ def summarize(turns: Sequence[Sequence[Turn]], began_s: float, seconds: float) -
     counts = [sum(began_s <= turn.entered_s < began_s + seconds for turn in own) for own in turns]
     waits_ms = sorted(1e3 * (turn.entered_s - turn.called_s) for turn in ordered)
     fairness = sum(counts) ** 2 / (len(counts) * sum(count**2 for count in counts)) if any(counts) else 0.0
-    return Contention(sum(counts) / seconds, percentile(waits_ms or [float("inf")], 99), fairness)
+    return Contention(
+        sum(counts) / seconds, percentile(waits_ms or [float("inf")], 99), fairness, len(ordered)
+    )
 
 
 def compete(
@@ -140,10 +168,11 @@ def compete(
     work_s: float = WORK_S,
     pause_s: tuple[float, float] = (WORK_S, WORK_S),
     timeout_s: float | None = None,
+    lead_in_s: float = 0.0,
 ) -> Contention:
-    """With a timeout, the measurement begins when the first calls have timed out."""
+    """The measurement begins `lead_in_s` after the first calls."""
     name, start_s = new_name(), time.monotonic() + START_S
-    began_s = start_s + (timeout_s or 0)
+    began_s = start_s + lead_in_s
     for client in crowd:
         client.start(Work.compete, name, (start_s, began_s + seconds), work_s, pause_s, timeout_s)
     return summarize([client.result() for client in crowd], began_s, seconds)
@@ -201,13 +230,28 @@ def distant(engine: str, url: str, sizes: Sizes) -> Iterator[Row]:
     yield "distant", [ENGINES[engine], *(f"{ms:.2f}" for ms in figures), ratio(ours, theirs)]
 
 
+def warm_up(crowd: Sequence[Client], sizes: Sizes) -> None:
+    """By cycles rather than time, because each process of a large crowd gets only a few in a round."""
+    missing = sizes.warm_up_cycles * len(crowd)
+    for _ in range(WARM_UP_ROUNDS_MAX):
+        missing -= compete(crowd, sizes.round_s).cycles
+        if missing <= 0:
+            return
+    print(f"{len(crowd)} processes are still cold after {WARM_UP_ROUNDS_MAX} rounds", file=sys.stderr)
+
+
+def one_round(crowd: Sequence[Client], sizes: Sizes) -> Contention:
+    """It leaves out the start, when all processes join at once."""
+    return compete(crowd, sizes.round_s, lead_in_s=sizes.round_s / 5)
+
+
 def compete_in_turns(
     ours: Sequence[Client], theirs: Sequence[Client], sizes: Sizes
 ) -> list[list[Contention]]:
     """The rounds of each crowd."""
     for each in (ours, theirs):
-        compete(each, sizes.round_s / 5)  # to warm up
-    trials = {0: partial(compete, ours, sizes.round_s), 1: partial(compete, theirs, sizes.round_s)}
+        warm_up(each, sizes)
+    trials = {0: partial(one_round, ours, sizes), 1: partial(one_round, theirs, sizes)}
     return list(alternate(trials, sizes.rounds).values())
 
 
@@ -228,7 +272,12 @@ def overload(engine: str, url: str, sizes: Sizes) -> Iterator[Row]:
         with clients(kind, url, sizes.overload_processes, threads=sizes.overload_threads) as crowd:
             pause_s = (0, OVERLOAD_PAUSE_S_MAX)
             found = compete(
-                crowd, sizes.overload_s, work_s=OVERLOAD_WORK_S, pause_s=pause_s, timeout_s=TIMEOUT_S
+                crowd,
+                sizes.overload_s,
+                work_s=OVERLOAD_WORK_S,
+                pause_s=pause_s,
+                timeout_s=TIMEOUT_S,
+                lead_in_s=TIMEOUT_S,
             )
         return found.per_s * OVERLOAD_WORK_S
 
@@ -302,18 +351,34 @@ def bystanders(engine: str, url: str, sizes: Sizes) -> Iterator[Row]:
 
 def busy(engine: str, sizes: Sizes) -> Iterator[Row]:
     """Each version has its own server, because it may install functions or scripts there."""
-    tree = released_tree(sizes.release or PREVIOUS)
+
+    def with_cpu_ms(server: Server, crowd: Sequence[Client]) -> tuple[Contention, float]:
+        before_ms = server.cpu_ms()
+        found = one_round(crowd, sizes)
+        return found, (server.cpu_ms() - before_ms) / found.cycles
+
+    tree = extract(sizes.commit) if sizes.commit else released_tree(sizes.release or PREVIOUS)
     with default_server(engine) as present, default_server(engine, tree=tree) as former:
         for count in sizes.crowds:
             with (
                 clients(OURS, present.url, count, tree=ROOT) as ours,
                 clients(OURS, former.url, count, tree=tree) as theirs,
             ):
-                both = compete_in_turns(ours, theirs, sizes)
-            rates = [[one.per_s for one in rounds] for rounds in both]
+                for crowd in (ours, theirs):
+                    warm_up(crowd, sizes)
+                trials = {0: partial(with_cpu_ms, present, ours), 1: partial(with_cpu_ms, former, theirs)}
+                both = alternate(trials, sizes.rounds).values()
+            label = [ENGINES[engine], str(count)]
+            rates = [[one.per_s for one, _ in rounds] for rounds in both]
             medians = [f"{median(each):,.0f}" for each in rates]
-            fairness = [f"{median(one.fairness for one in rounds):.2f}" for rounds in both]
-            yield "busy", [ENGINES[engine], str(count), *medians, ratio(*rates), *fairness]
+            fairness = [f"{median(one.fairness for one, _ in rounds):.2f}" for rounds in both]
+            yield "busy", [*label, *medians, ratio(*rates), ratio(*rates, pick=min), *fairness]
+            slowest = [f"{min(each):,.0f}" for each in rates]
+            cpu_ms = [[ms for _, ms in rounds] for rounds in both]
+            yield (
+                "busy rounds",
+                [*label, *slowest, *(f"{median(each):.2f}" for each in cpu_ms), ratio(*cpu_ms)],
+            )
 
 
 def fleets(engine: str, sizes: Sizes) -> Iterator[Row]:
@@ -378,6 +443,8 @@ def command_line() -> ArgumentParser:
     add("--part", action="append", choices=[*PARTS, *OPTIONAL_PARTS], help="repeatable")
     add("--tiny", action="store_true", help="only check that the benchmark works")
     add("--release", choices=releases("0.6.0"), help="for fleets, listeners and busy: measure it too")
+    add("--commit", help="for busy: compare with this commit instead of a release")
+    add("--rounds", type=positive, help="of each version or baseline (3)")
     add("--crowds", nargs="+", type=positive, help="for contended and busy: processes (8 32)")
     add = arguments.add_argument_group("fleets and listeners").add_argument
     add("--workers", nargs="+", type=positive, help="the sizes of the fleets (10 60 100 300)")
@@ -405,7 +472,14 @@ def sizes_of(options: Namespace) -> Sizes:
         seconds=options.seconds or sizes.fleet.seconds,
         listeners=options.listeners or sizes.fleet.listeners,
     )
-    return replace(sizes, crowds=tuple(options.crowds or sizes.crowds), fleet=fleet, release=options.release)
+    return replace(
+        sizes,
+        crowds=tuple(options.crowds or sizes.crowds),
+        fleet=fleet,
+        release=options.release,
+        commit=options.commit,
+        rounds=options.rounds or sizes.rounds,
+    )
 
 
 def main() -> None:
@@ -416,6 +490,8 @@ def main() -> None:
     chosen = options.part or list(PARTS)
     if options.release and not OPTIONAL_PARTS.keys() & chosen:
         arguments.error("--release: add --part fleets, listeners or busy")
+    if options.commit and (options.release or "busy" not in chosen):
+        arguments.error("--commit: add --part busy, and leave out --release")
     every_part = {**PARTS, **OPTIONAL_PARTS}
     plan = {
         engine: parts

@@ -36,7 +36,9 @@ def test_overlapping_holders_fail_the_run():
 
 def test_a_process_that_only_enters_after_the_window_counts_as_starved():
     turns = [[Turn(0, 0, 1), Turn(1, 1, 2)], [Turn(0, 5, 6)]]
-    assert suite.summarize(turns, 0, 4) == suite.Contention(per_s=0.5, p99_wait_ms=5000, fairness=0.5)
+    assert suite.summarize(turns, 0, 4) == suite.Contention(
+        per_s=0.5, p99_wait_ms=5000, fairness=0.5, cycles=3
+    )
 
 
 @pytest.mark.slow
