@@ -80,11 +80,11 @@ QUIET_LOCKS = (
         f"{BESIDE}[postgresql]",
     ),
     mutant(
-        "PostgreSQL treats an election like a lock",
+        "PostgreSQL treats a schedule like a lock",
         RINGING,
-        "IF {is_wanted} OR NOT ({_IS_LOCK} OR {_IS_SLOT} OR {_IS_QUEUE})\n",
-        "IF {is_wanted}\n",
-        f"{QUIET}test_other_groups_announce_every_change[postgresql-job]",
+        "starts_with(p_team, '{quiet.LOCK_PREFIX}')",
+        "strpos(p_team, '{quiet.LOCK_PREFIX}') > 0",
+        f"{QUIET}test_other_groups_announce_every_change[postgresql-schedule/lock/x]",
     ),
     mutant(
         "PostgreSQL hides a join from an operator's command",
