@@ -244,7 +244,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a lock shares its queue with the election of that name",
         LOCK,
-        'f"lock/{name}"',
+        'prefixed_name("lock/", name)',
         "name",
         (suite(OF_LOCK),),
     ),
