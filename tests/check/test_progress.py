@@ -71,3 +71,15 @@ def test_the_command_applies_the_rule_only_on_request(lines, bound, code, text, 
     assert main(["check", str(path), "--progress-within", bound]) == code
     assert text in capsys.readouterr().out
     assert main(["check", str(path)]) == 0
+
+
+def test_a_stall_begins_at_the_last_line_of_its_time_and_ends_with_the_history():
+    elsewhere = [at(10, "unavailable") | {"election": "f"}, at(500, "unavailable") | {"election": "f"}]
+    events = history.parse(map(json.dumps, LEADS + elsewhere))
+    (finding,) = judge(events, progress_within_ns=100).findings
+    assert finding.lines == (4, 5)
+
+
+def test_a_process_that_was_stopped_before_its_first_event_is_no_candidate():
+    lines = [at(0, "stopped"), at(10, "available"), at(400, "continued"), END]
+    assert judge(history.parse(map(json.dumps, lines)), progress_within_ns=100).longest_stall_ns == 100

@@ -43,7 +43,7 @@ class History:
         )
         self.note(Kind.UNAVAILABLE, process)
         events = sorted(self.events, key=lambda event: event.time_ns)
-        assert max(stall.duration_ns for stall in stalls(events, "jobs")) < BOUND_NS
+        assert max(stall.duration_ns for stall in stalls(events)["jobs"]) < BOUND_NS
 
 
 @pytest.fixture

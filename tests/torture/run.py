@@ -208,7 +208,7 @@ async def torture(
             assert told is not UNKNOWN
     judged = judge(Registers(), recorded.operations)
     events = sorted([*progress.events, *terms.worked], key=lambda event: event.time_ns)
-    stall_ns = max(stall.duration_ns for stall in stalls(events, ELECTION))
+    stall_ns = max(stall.duration_ns for stall in stalls(events)[ELECTION])
     return {
         "seed": seed,
         "seconds": round(time.monotonic() - began),

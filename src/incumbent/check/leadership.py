@@ -88,19 +88,18 @@ def judge(events: Sequence[HistoryEvent], *, progress_within_ns: int | None = No
     leaderships = _leaderships(events)
     findings: list[ElectionFinding] = []
     gaps = _gaps(leaderships, events)
-    stalled: list[ElectionStall] = []
-    for election in sorted({event.election for event in events if event.election}):
-        mine = [leadership for leadership in leaderships if leadership.election == election]
-        its_events = [event for event in events if event.election == election]
+    stalled = {} if progress_within_ns is None else stalls(events)
+    leaderships_of = _by_election(leaderships)
+    events_of = _by_election([event for event in events if event.election])
+    for election, its_events in sorted(events_of.items()):
+        mine = leaderships_of.get(election, [])
         findings += _overlaps(mine)
         findings += _tokens(mine)
         findings += _acts(mine, its_events)
         findings += _resource(mine, its_events)
         if progress_within_ns is not None:
-            its_stalls = list(stalls(events, election))
-            findings += _too_long(its_stalls, election, progress_within_ns)
-            stalled += its_stalls
-            if not its_stalls:
+            findings += _too_long(stalled[election], election, progress_within_ns)
+            if not stalled[election]:
                 gaps.append(
                     f"{election}: progress cannot be checked; record an `available` event for each candidate, outside any outage"
                 )
@@ -118,8 +117,15 @@ def judge(events: Sequence[HistoryEvent], *, progress_within_ns: int | None = No
         count[HistoryEventKind.ACCEPTED],
         count[HistoryEventKind.REFUSED],
         tuple(gaps),
-        max((stall.duration_ns for stall in stalled), default=None),
+        max((stall.duration_ns for found in stalled.values() for stall in found), default=None),
     )
+
+
+def _by_election[T: (HistoryEvent, RecordedLeadership)](items: Sequence[T]) -> dict[str, list[T]]:
+    groups: dict[str, list[T]] = {}
+    for item in items:
+        groups.setdefault(item.election, []).append(item)
+    return groups
 
 
 @dataclass(slots=True)
@@ -144,19 +150,20 @@ _Key = tuple[str, str, int]  # election, process, token
 def _leaderships(events: Sequence[HistoryEvent]) -> list[RecordedLeadership]:
     begun: list[_Open] = []
     latest: dict[_Key, _Open] = {}
+    not_killed = defaultdict[str, list[_Open]](list)  # by process
     for event in events:
         key = (event.election, event.process, event.token)
         if event.kind is HistoryEventKind.ELECTED:
             latest[key] = _Open(event, event.deadline_ns)
             begun.append(latest[key])
+            not_killed[event.process].append(latest[key])
         elif event.kind is HistoryEventKind.EXTENDED and key in latest:
             latest[key].deadline_ns = max(latest[key].deadline_ns, event.deadline_ns)
         elif event.kind is HistoryEventKind.ENDED and key in latest:
             latest[key].ends.append(event.time_ns)
         elif event.kind is HistoryEventKind.KILLED:
-            for open_ in begun:
-                if open_.elected.process == event.process:
-                    open_.ends.append(event.time_ns)
+            for open_ in not_killed.pop(event.process, []):
+                open_.ends.append(event.time_ns)
     return [open_.close() for open_ in begun]
 
 

@@ -192,4 +192,4 @@ async def test_later_faults_do_not_hide_a_stall(running: Run, whom: Whom) -> Non
     await running.faults_until(
         time.monotonic() + 60, iter([Fault(Kind(Verb.STOP, whom), 0.0, 5, 0, FAST)] * 2)
     )
-    assert max(stall.duration_ns for stall in stalls(progress.events, "e")) > progress.bound_ns
+    assert max(stall.duration_ns for stall in stalls(progress.events)["e"]) > progress.bound_ns
