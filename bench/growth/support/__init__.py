@@ -1,0 +1,1 @@
+"""The rows of the growth benchmark, their workloads and their child programs."""
