@@ -137,6 +137,29 @@ def test_a_newcomer_does_not_overtake_a_waiter(timeout):
     simulate(story)
 
 
+def test_a_queue_that_was_long_is_joined_without_a_read_for_a_few_uses():
+    async def story(sim):
+        lab = Lab(sim)
+        engine = lab.engine()
+        async with lab.connect(engine) as cluster:
+            await use(cluster, 1)
+            waiters = [plant(lab, b"waiter", QUEUE) for _ in range(30)]
+            newcomer = asyncio.create_task(use(cluster, 1))
+            await asyncio.sleep(0.1)
+            for waiter in waiters:
+                remove(lab, waiter)
+            await newcomer
+            first_requests = []
+            for _ in range(5):
+                await asyncio.sleep(0.01)
+                engine.calls.clear()
+                assert await use(cluster, 1) == 0
+                first_requests.append(requests(engine)[0])
+            assert first_requests == ["stand"] * 3 + ["roster"] * 2
+
+    simulate(story)
+
+
 def test_the_tasks_of_one_process_get_slots_in_the_order_of_their_calls():
     async def story(sim):
         lab = Lab(sim)
