@@ -51,7 +51,8 @@ def test_no_other_module_parses_options():
 
 @pytest.mark.parametrize("command", commands(TEXT))
 def test_a_published_command_accepts_its_arguments(command, monkeypatch):
-    module, *words = shlex.split(command)
+    name, *words = shlex.split(command)
+    module = f"{name}.__main__" if MODULES[name].name == "__init__.py" else name
     assert is_command(module)
     parse(monkeypatch, module, *words)
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Final
 
 import incumbent
@@ -43,20 +43,31 @@ async def past_clients(trial: Trial) -> None:
 
 
 async def occupied_slots(trial: Trial) -> None:
-    """Other hosts hold all slots but one."""
-    async with incumbent.Client(trial.url) as client, AsyncExitStack() as stack:
-        for _ in range(trial.size):
-            cluster = await stack.enter_async_context(connect_as_host(trial.url))
-            await stack.enter_async_context(Semaphore(cluster, "busy", trial.size + 1))
+    """Another host holds all slots but one."""
+    async with _occupying(trial), incumbent.Client(trial.url) as client:
         await _cycle(trial, lambda: client.semaphore("busy", trial.size + 1))
 
 
+async def full_semaphore(trial: Trial) -> None:
+    """A few hosts compete for the last slot."""
+    async with _occupying(trial):
+        await _contend(trial, lambda cluster: Semaphore(cluster, "busy", trial.size + 1), hosts=3, cycles=10)
+
+
 async def lock_waiters(trial: Trial) -> None:
-    await _contend(trial, lambda cluster: Lock(cluster, "busy"))
+    await _contend(trial, lambda cluster: Lock(cluster, "busy"), hosts=trial.size)
 
 
 async def semaphore_waiters(trial: Trial) -> None:
-    await _contend(trial, lambda cluster: Semaphore(cluster, "busy", 3))
+    await _contend(trial, lambda cluster: Semaphore(cluster, "busy", 3), hosts=trial.size)
+
+
+@asynccontextmanager
+async def _occupying(trial: Trial) -> AsyncIterator[None]:
+    async with connect_as_host(trial.url) as cluster, AsyncExitStack() as stack:
+        for _ in range(trial.size):
+            await stack.enter_async_context(Semaphore(cluster, "busy", trial.size + 1))
+        yield
 
 
 async def _cycle(trial: Trial, make: Callable[[], Any]) -> None:
@@ -66,8 +77,10 @@ async def _cycle(trial: Trial, make: Callable[[], Any]) -> None:
                 trial.count()
 
 
-async def _contend(trial: Trial, make: Callable[[incumbent.Cluster], Any]) -> None:
-    cycles = Tally()
+async def _contend(
+    trial: Trial, make: Callable[[incumbent.Cluster], Any], *, hosts: int, cycles: int = CYCLES
+) -> None:
+    finished = Tally()
     served = Tally()
 
     async def work() -> None:
@@ -77,9 +90,9 @@ async def _contend(trial: Trial, make: Callable[[incumbent.Cluster], Any]) -> No
             while True:
                 async with make(cluster):
                     await asyncio.sleep(0)
-                cycles.add()
+                finished.add()
 
-    async with in_background(work() for _ in range(trial.size)):
-        await served.reach(trial.size)
+    async with in_background(work() for _ in range(hosts)):
+        await served.reach(hosts)
         for _ in trial.samples():
-            trial.count(await cycles.more(CYCLES))
+            trial.count(await finished.more(cycles))

@@ -20,6 +20,11 @@ class Row(NamedTuple):
 
 
 _RECORD: Final = "The last runs of all jobs are one value in the engine, and each run writes it."
+_CELERY: Final = f"{_RECORD} Celery itself also compares all tasks at each tick."
+_SLOTS: Final = "Each slot is an election, and the first waiter reads and watches all of them."
+_RENDEZVOUS: Final = (
+    "Rendezvous hashing computes one hash for each node. A lookup in a `CacheRing` takes one in all."
+)
 _HISTORY: Final = "The whole history is held in memory, to sort it by time."
 
 ROWS: Final = (
@@ -28,12 +33,13 @@ ROWS: Final = (
     Row("lock: past names", 300, "acquire and release", "locks:past_names"),
     Row("lock: past clients", 30, "acquire and release", "locks:past_clients"),
     Row("semaphore: occupied slots", 12, "acquire and release", "locks:occupied_slots"),
+    Row("semaphore: slots, all occupied", 12, "acquire and release", "locks:full_semaphore", _SLOTS),
     Row("semaphore: waiters", 10, "acquire and release", "locks:semaphore_waiters"),
     Row("Schedule: schedules", 20, "a run", "schedules:schedules"),
     Row("APScheduler: jobs due together", 100, "a run", "apscheduler_jobs:due_together"),
-    Row("APScheduler: other jobs", 100, "a run", "apscheduler_jobs:other_jobs"),
+    Row("APScheduler: other jobs", 100, "a run", "apscheduler_jobs:other_jobs", _RECORD),
     Row("APScheduler: finished jobs", 200, "add and run a job", "apscheduler_jobs:finished_jobs"),
-    Row("Celery beat: other tasks", 50, "a sent task", "celery_beat:other_tasks"),
+    Row("Celery beat: other tasks", 50, "a sent task", "celery_beat:other_tasks", _CELERY),
     Row("run --once-per: other names", 100, "a run", "schedules:once_per"),
     Row("list: names", 200, "a listed name", "listings:list_names"),
     Row("check: terms", 1000, "a term", "histories:terms", memory_reason=_HISTORY),
@@ -43,7 +49,7 @@ ROWS: Final = (
     Row("dashboard: names", 200, "a change", "listings:dashboard_names"),
     Row("dashboard: viewers", 5, "a change, per viewer", "listings:dashboard_viewers"),
     Row("Ring: nodes, changes", 5, "a join or leave, per node", "rings:ring_changes"),
-    Row("Ring: nodes, lookups", 5, "1,000 lookups", "rings:ring_lookups"),
+    Row("Ring: nodes, lookups", 5, "1,000 lookups", "rings:ring_lookups", _RENDEZVOUS),
     Row("CacheRing: nodes, changes", 5, "a join or leave, per node", "rings:cache_changes"),
     Row("CacheRing: nodes, lookups", 5, "1,000 lookups", "rings:cache_lookups"),
     Row("log: partitions", 12, "append and read", "logs:partitions"),
