@@ -127,4 +127,5 @@ def main() -> str | None:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the child processes are stopped
     sys.exit(main())

@@ -16,8 +16,7 @@ from typing import Any, Final
 
 from tests.net.ports import free_port
 
-import incumbent
-from bench.growth.support.common import in_background
+from bench.growth.support.common import connect_as_host, in_background
 from bench.growth.support.trial import WAIT_S_MAX, Trial
 from incumbent.recipes import Standby
 from incumbent.recipes.partition_logs import PartitionLogs
@@ -83,12 +82,12 @@ async def serve(url: str, directory: str, node: str, address: str, partitions: s
         "minimum": 2,
         "patience": PATIENCE_S,
     }
-    async with incumbent.Client(url, guardian=False) as client:  # it would outlive the kill and the engine
+    async with connect_as_host(url) as cluster:
         if partitions:
-            system = PartitionLogs(client, NAME, partitions=int(partitions), **options)
+            system = PartitionLogs(cluster, NAME, partitions=int(partitions), **options)
             serving = system.serve(Topic)
         else:
-            system = Standby(client, NAME, machine=Emitter(), **options)
+            system = Standby(cluster, NAME, machine=Emitter(), **options)
             serving = system.serve()
         async with in_background([serving]):
             async with asyncio.timeout(WAIT_S_MAX):
