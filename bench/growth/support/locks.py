@@ -13,7 +13,7 @@ from bench.growth.support.trial import Trial
 from bench.support.workloads import each
 from incumbent.recipes import Lock, Semaphore
 
-CYCLES: Final = 100
+CYCLES: Final = 60
 """In one sample."""
 
 

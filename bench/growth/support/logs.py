@@ -8,8 +8,8 @@ from bench.growth.support.replicas import NAME, replicas
 from bench.growth.support.trial import Trial
 from incumbent.recipes.partition_logs import PartitionClient
 
-APPENDS: Final = 120
-"""In one sample."""
+APPENDS: Final = 60
+"""In one sample, which uses every partition."""
 BATCH_RECORDS_MAX: Final = 5000
 
 

@@ -16,7 +16,7 @@ from incumbent.recipes.cache_ring import CacheRing
 JOINS: Final = 2
 """In one sample."""
 KEYS: Final = [b"key-%d" % number for number in range(1000)]
-LOOKUP_ROUNDS: Final = 10
+LOOKUP_ROUNDS: Final = 4
 
 
 class _Nodes:

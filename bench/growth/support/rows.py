@@ -41,8 +41,8 @@ ROWS: Final = (
     Row("APScheduler: finished jobs", 200, "add and run a job", "apscheduler_jobs:finished_jobs"),
     Row("Celery beat: other tasks", 50, "a sent task", "celery_beat:other_tasks", _CELERY),
     Row("run --once-per: other names", 100, "a run", "schedules:once_per"),
-    Row("list: names", 200, "a listed name", "listings:list_names"),
-    Row("check: terms", 1000, "a term", "histories:terms", memory_reason=_HISTORY),
+    Row("list: names", 100, "a listed name", "listings:list_names"),
+    Row("check: terms", 500, "a term", "histories:terms", memory_reason=_HISTORY),
     Row("check: names", 500, "a term", "histories:names", memory_reason=_HISTORY),
     Row("check --progress-within: names", 300, "a term", "histories:progress", memory_reason=_HISTORY),
     Row("check --html: names", 500, "a term", "histories:html", memory_reason=_HISTORY),
@@ -52,12 +52,12 @@ ROWS: Final = (
     Row("Ring: nodes, lookups", 5, "1,000 lookups", "rings:ring_lookups", _RENDEZVOUS),
     Row("CacheRing: nodes, changes", 5, "a join or leave, per node", "rings:cache_changes"),
     Row("CacheRing: nodes, lookups", 5, "1,000 lookups", "rings:cache_lookups"),
-    Row("log: partitions", 12, "append and read", "logs:partitions"),
+    Row("log: partitions", 6, "append and read", "logs:partitions"),
     Row("log: records", 50_000, "append and read", "logs:records"),
     Row("log: past clients", 50, "append and read", "logs:past_clients"),
     Row("standby: subscribers", 4, "an output, per subscriber", "standbys:subscribers"),
     Row("standby: outputs", 10_000, "a command, 40 subscribers", "standbys:outputs"),
-    Row("standby: past clients", 100, "a command", "standbys:past_clients"),
+    Row("standby: past clients", 50, "a command", "standbys:past_clients"),
 )
 
 

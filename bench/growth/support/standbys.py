@@ -11,7 +11,7 @@ from bench.growth.support.replicas import NAME, replicas
 from bench.growth.support.trial import Trial
 from incumbent.recipes import StandbyClient
 
-COMMANDS: Final = 60
+COMMANDS: Final = 40
 """In one sample."""
 SUBSCRIBERS: Final = 40
 BATCH_OUTPUTS_MAX: Final = 10_000
