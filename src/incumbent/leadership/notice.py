@@ -18,23 +18,47 @@ STOP_GRACE_S: Final = 8.0
 """How long work has to finish once it has been told. Docker kills the process after 10 s."""
 
 
-class Notice:
-    """The notice of one term. Create it on the cluster's event loop."""
+class StopNotice:
+    """Reports the end of the process or of a lifespan to the event loop on which it was created."""
 
-    heard = False  # the work has asked at least once, so a stop waits for it
-    was_seen = False  # the work has been told to finish
     is_final = False  # it is never taken back, unlike that of a handover
-    reason = Reason.HANDED_OVER  # why the term ends if the work finishes after the notice
 
-    def __init__(self, election: str, body: Body) -> None:
-        self.election = election
-        self.body = body
+    def __init__(self) -> None:
         self.given = asyncio.Event()
         self.loop = asyncio.events._get_running_loop()  # noqa: SLF001  - get_running_loop() raises without one
 
     @property
     def is_given(self) -> bool:
         return self.is_final or self.given.is_set()
+
+    async def wait(self) -> None:
+        await self.given.wait()
+
+    def follow_stops(self) -> None:
+        """Be given when the process stops, or the lifespan in which the caller runs."""
+        process_stop.include(self)
+        if (stop := enclosing_stop.get()) is not None:
+            stop.include(self)
+
+    def give_finally(self) -> None:
+        """Any thread or a signal handler can call this."""
+        self.is_final = True
+        if self.loop is not None:
+            with suppress(RuntimeError):  # the event loop is closed
+                self.loop.call_soon_threadsafe(self.given.set)
+
+
+class Notice(StopNotice):
+    """The notice of one term. Create it on the cluster's event loop."""
+
+    heard = False  # the work has asked at least once, so a stop waits for it
+    was_seen = False  # the work has been told to finish
+    reason = Reason.HANDED_OVER  # why the term ends if the work finishes after the notice
+
+    def __init__(self, election: str, body: Body) -> None:
+        super().__init__()
+        self.election = election
+        self.body = body
 
     def ask(self) -> bool:
         """Return whether the work should finish. It is called by that work, on any thread."""
@@ -55,19 +79,6 @@ class Notice:
             await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self.given.wait(), self.loop))
         self.was_seen = True
 
-    def follow_stops(self) -> None:
-        """Be given when the process stops, or the lifespan in which the caller runs."""
-        process_stop.include(self)
-        if (stop := enclosing_stop.get()) is not None:
-            stop.include(self)
-
-    def give_finally(self) -> None:
-        """Any thread or a signal handler can call this."""
-        self.is_final = True
-        if self.loop is not None:
-            with suppress(RuntimeError):  # the event loop is closed
-                self.loop.call_soon_threadsafe(self.given.set)
-
     def keeps_term_without_work(self) -> bool:
         """Call this when work has returned whose term should continue. Returns False if it has made way for a stop."""
         if self.was_seen or self.is_given:
@@ -82,9 +93,11 @@ class Stop:
     def __init__(self) -> None:
         self.is_requested = False
         self.grace_s = STOP_GRACE_S
-        self._notices = set[weakref.ref[Notice]]()  # another thread can change a `WeakSet` while it is copied
+        self._notices = set[
+            weakref.ref[StopNotice]
+        ]()  # another thread can change a `WeakSet` while it is copied
 
-    def include(self, notice: Notice) -> None:
+    def include(self, notice: StopNotice) -> None:
         self._notices.add(weakref.ref(notice, self._notices.discard))
         if self.is_requested:  # after adding it, so that a request in between finds it
             notice.give_finally()
@@ -101,9 +114,10 @@ class Stop:
 
     def awaited_notices(self) -> list[Notice]:
         """Return those whose work has asked for them, apart from schedules that are between two runs."""
-        return [notice for notice in self._live_notices() if notice.heard and notice.body.expects_progress]
+        of_terms = (notice for notice in self._live_notices() if isinstance(notice, Notice))
+        return [notice for notice in of_terms if notice.heard and notice.body.expects_progress]
 
-    def _live_notices(self) -> list[Notice]:
+    def _live_notices(self) -> list[StopNotice]:
         notices = (reference() for reference in tuple(self._notices))
         return [notice for notice in notices if notice is not None]
 

@@ -6,6 +6,7 @@ Import them from this package, as in ``from incumbent.recipes import Lock``.
 - `BackgroundCampaign`: a campaign with an `is_leader` flag.
 - `Membership`: the live members of a group.
 - `Schedule`: periodic work that runs on one machine.
+- `Share`: divides keys among workers, with one owner for each.
 - `Sequence`: rising numbers that never repeat. `LeaderValue`: a value that only the leader can set.
 - `Ring`: assigns keys to nodes. `CacheRing` also ensures that a key never has two owners; its client is `KeyRouter`.
 - `Partitions`: elects a leader for each partition of data that you replicate.
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
     from incumbent.recipes.schedule import Schedule
     from incumbent.recipes.semaphore import Semaphore, Slot
     from incumbent.recipes.sequence import Sequence
+    from incumbent.recipes.share import Share
     from incumbent.recipes.standby import (
         BlockingShardedClient,
         BlockingStandbyClient,
@@ -106,6 +108,7 @@ __all__ = [
     "ShardedClient",
     "ShardedStandby",
     "ShardedStatus",
+    "Share",
     "Slot",
     "SlotNode",
     "SlotOwner",
@@ -162,6 +165,7 @@ _HOMES = {
     "ShardedClient": "standby",
     "ShardedStandby": "standby",
     "ShardedStatus": "standby",
+    "Share": "share",
     "Slot": "semaphore",
     "SlotNode": "cache_ring.slots",
     "SlotOwner": "cache_ring.slots",

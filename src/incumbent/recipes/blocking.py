@@ -261,6 +261,19 @@ class LeaderValue(BlockingRecipe[leader_value.LeaderValue]):
 
     get = called(leader_value.LeaderValue.get)
     set = called(leader_value.LeaderValue.set)
+    delete = called(leader_value.LeaderValue.delete)
+
+    async def get_async(self) -> bytes | None:
+        """`get` for async code."""
+        return await self._remote.call_async(leader_value.LeaderValue.get)
+
+    async def set_async(self, term: Term, value: bytes | str) -> None:
+        """`set` for async code."""
+        await self._remote.call_async(lambda inner: inner.set(term, value))
+
+    async def delete_async(self, term: Term) -> None:
+        """`delete` for async code."""
+        await self._remote.call_async(lambda inner: inner.delete(term))
 
     def watch(self) -> Generator[bytes, None, None]:
         """Yield the value, if there is one, then block until each newer one. Rapid changes are merged."""

@@ -6,6 +6,7 @@ program has a few elections that it leads for days, and takes thousands of locks
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import msgspec
@@ -41,7 +42,7 @@ class CampaignRules(msgspec.Struct, frozen=True, kw_only=True):
     max_hold: float | None
     """After this many seconds the term ends, and is then released by force."""
 
-    # Only a semaphore changes the rest. See `recipes.semaphore` for its reasons.
+    # Only semaphores and shares change the rest. See `recipes.semaphore` and `recipes.share` for their reasons.
     continues_request: bool = False
     """Whether it goes before the new campaigns of a burst: see `Lane.turn`."""
     has_free_slot: HasFreeSlot | None = None
@@ -52,6 +53,8 @@ class CampaignRules(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a waiter that was skipped joins again with the same value."""
     removal_cause: str = ""
     """What the log reports if another process removes the holder's member, instead of an eviction."""
+    next_confirmation: Callable[[], Awaitable[None]] | None = None
+    """If set, the holder doesn't watch its queue. It awaits this before each check that it is still first."""
 
     @property
     def term_is_a_wait(self) -> bool:

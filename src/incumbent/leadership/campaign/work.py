@@ -23,7 +23,7 @@ from contextlib import (
 )
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, NoReturn, TypeAlias, TypeVar
+from typing import Any, Final, NoReturn, TypeAlias, TypeVar, cast
 
 from incumbent.errors import InvalidInput, LeadershipLost
 from incumbent.leadership.campaign.shutdown import (
@@ -91,6 +91,29 @@ def is_manager_object(work: object) -> bool:
 
 def _function_of(work: object) -> object:
     return work.func if isinstance(work, partial) else work
+
+
+def check_async(work: Any) -> None:
+    """Reject what would block the event loop. A lambda's result is only known once it is called."""
+    function = cast(Any, _function_of(work))
+    forms = (function, inspect.unwrap(function), type(function).__call__)
+    if getattr(function, "__name__", "") != "<lambda>" and not any(map(inspect.iscoroutinefunction, forms)):
+        raise InvalidInput(
+            "work",
+            "is not an `async def` function",
+            "pass one, or a lambda that calls one; run blocking code with `asyncio.to_thread`",
+        )
+
+
+def check_arguments(work: Callable[..., object], *names: str) -> None:
+    try:
+        inspect.signature(work, follow_wrapped=is_manager(work)).bind(*names)
+    except TypeError as error:
+        raise InvalidInput(
+            "work",
+            f"cannot be called as work({', '.join(names)}): {error}",
+            f"make it accept the {' and the '.join(names)}, and require no other argument",
+        ) from error
 
 
 class LeaderWork:

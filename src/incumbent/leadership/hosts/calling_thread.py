@@ -108,9 +108,23 @@ async def run_until_cancelled(
     stop = threading.Event()
     call = _ThreadCall(portal, lambda: callbacks.call("standby", standby, stop), bool)
     call.outlasted.on_cancelled = lambda: here.thread.dispatch(stop.set)
+    await _run_beside(here, "standby", call)
+
+
+async def in_new_thread(
+    portal: Portal, here: CallingThread, name: str, work: Callable[[], T], *, is_cancellable: bool = False
+) -> T:
+    """Run `work` on a new daemon thread. A cancellation waits for it to end, unless it `is_cancellable`."""
+    call = _ThreadCall(portal, work, bool)
+    if is_cancellable:
+        call.outlasted.on_cancelled = call.end
+    return await _run_beside(here, name, call)
+
+
+async def _run_beside(here: CallingThread, name: str, call: _ThreadCall[T]) -> T:
     # Under gevent this is a greenlet, which must belong to the application's thread and not to ours.
-    here.thread.dispatch(daemon_thread("incumbent-standby", call.run).start)
-    await call.result()
+    here.thread.dispatch(daemon_thread(f"incumbent-{name}", call.run).start)
+    return await call.result()
 
 
 class _ThreadCall(Generic[T]):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final, Protocol, TypeAlias
 
 from incumbent.leadership.events import TermEvent
 from incumbent.leadership.reports import tracing
+from incumbent.leadership.state.shares import WorkerReport
 
 
 class CampaignReport(Protocol):
@@ -23,6 +25,22 @@ Instrument: TypeAlias = Callable[[str, str], CampaignReport]
 """Called with the election and the candidate when a campaign begins."""
 
 INSTRUMENTS: Final = list[Instrument]()
+_share_workers: Final = list[tuple[str, Callable[[], WorkerReport]]]()
+
+
+@contextmanager
+def running_share(group: str, report: Callable[[], WorkerReport]) -> Iterator[None]:
+    """Include a worker in `share_reports` during the block."""
+    _share_workers.append((group, report))
+    try:
+        yield
+    finally:
+        _share_workers.remove((group, report))
+
+
+def share_reports() -> list[tuple[str, WorkerReport]]:
+    """Return the group and the current report of each share that this process works for. Any thread can call this."""
+    return [(group, report()) for group, report in _share_workers.copy()]
 
 
 def report_campaign(election: str, candidate: str) -> CampaignReport | None:
