@@ -7,7 +7,7 @@ groups:
       # A job that has finished its work needs no leader until the next campaign.
       - alert: IncumbentNoLeader
         expr: >-
-          sum by (election) (incumbent_leads{election!~"lock/.*|semaphore/.*|[(]other[)]"}) == 0
+          sum by (election) (incumbent_leads{election!~"lock/.*|semaphore/.*|share/.*/.*|[(]other[)]"}) == 0
           unless (sum by (election) (incumbent_idle) > 0 unless sum by (election) (incumbent_campaigns) > 0)
         for: 1m
         labels:
@@ -18,7 +18,7 @@ groups:
 
       # Targets are scraped at different times, so a failover can briefly show two leaders.
       - alert: IncumbentSeveralLeaders
-        expr: sum by (election) (incumbent_leads{election!~"lock/.*|semaphore/.*|[(]other[)]"}) > 1
+        expr: sum by (election) (incumbent_leads{election!~"lock/.*|semaphore/.*|share/.*/.*|[(]other[)]"}) > 1
         for: 5m
         labels:
           severity: critical
@@ -39,7 +39,7 @@ groups:
       - alert: IncumbentWorkFailsRepeatedly
         expr: >-
           sum by (election) (increase(incumbent_terms_failed_total{
-            election!~"lock/.*|semaphore/.*|[(]other[)]"}[15m])) >= 3
+            election!~"lock/.*|semaphore/.*|share/.*/.*|[(]other[)]"}[15m])) >= 3
         labels:
           severity: critical
         annotations:
@@ -51,10 +51,10 @@ groups:
       - alert: IncumbentRestartsRepeatedly
         expr: >-
           changes(max by (election, instance) (incumbent_start_time_seconds{
-            election!~"lock/.*|semaphore/.*|[(]other[)]"})[15m:15s]) >= 3
+            election!~"lock/.*|semaphore/.*|share/.*/.*|[(]other[)]"})[15m:15s]) >= 3
           or
           sum by (election, instance) (increase(incumbent_terms_total{
-            election!~"lock/.*|semaphore/.*|[(]other[)]"}[15m]))
+            election!~"lock/.*|semaphore/.*|share/.*/.*|[(]other[)]"}[15m]))
           - sum by (election, instance) (increase(incumbent_terms_ended_total[15m])) >= 3
         for: 30s # from a new target's first two scrapes, Prometheus can extrapolate one term to three
         labels:
@@ -111,6 +111,21 @@ groups:
         annotations:
           summary: Runs of {{ $labels.election }} {{ $labels.job_id }} fail, or may be incomplete
           description: Run `incumbent list URL`, and read the log of the host that it names.
+
+  - name: incumbent-shares
+    rules:
+      # Failing and stuck keys don't count as owned.
+      - alert: IncumbentKeysNotWorking
+        expr: >-
+          max by (election) (incumbent_share_listed_keys) - sum by (election) (incumbent_share_keys{state="owned"}) > 0
+          or sum by (election) (incumbent_share_keys{state=~"failing|stuck"}) > 0
+          or max by (election) (incumbent_share_list_failing) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Some keys of {{ $labels.election }} have no owner or keep failing
+          description: Run `incumbent why URL {{ $labels.election }}`, and read the workers' logs.
 
   - name: incumbent-voters
     rules:

@@ -19,8 +19,9 @@ from typing import Final, NamedTuple
 from incumbent.errors import Unsupported
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.reports.instruments import INSTRUMENTS, CampaignReport
+from incumbent.leadership.reports.instruments import INSTRUMENTS, SHARE_INSTRUMENTS, CampaignReport
 from incumbent.leadership.reports.job_runs import JOB_INSTRUMENTS
+from incumbent.leadership.state.shares import WorkerReport
 from incumbent.net.tls import first_expiry_s
 from incumbent.server import certificate
 from incumbent.server.board import HOLDING
@@ -36,6 +37,7 @@ try:
     from prometheus_client.multiprocess import mark_process_dead
 
     from incumbent.contrib.job_metrics import JobFamilies, JobSeries, job_families
+    from incumbent.contrib.share_metrics import share_families
 except ImportError as error:
     raise Unsupported("metrics need prometheus_client: pip install prometheus-client") from error
 
@@ -104,12 +106,14 @@ class ElectionCollector:
             lengths=histogram("incumbent_term_duration_seconds", "length of the terms that have ended"),
         )
         self._job_families = job_families()
+        self._share_families = share_families()
         registry.register(self)
         INSTRUMENTS.append(self._begin)
         JOB_INSTRUMENTS.append(self._jobs_of)
+        SHARE_INSTRUMENTS.append(self._record_share)
 
     def collect(self) -> Iterator[Metric]:
-        for family in (*self._families, *self._job_families):
+        for family in (*self._families, *self._job_families, *self._share_families):
             yield from family.collect()
         yield GaugeMetricFamily(certificate.NAME, certificate.HELP, first_expiry_s())
 
@@ -122,6 +126,7 @@ class ElectionCollector:
                 del _collectors[self._registry]
                 INSTRUMENTS.remove(self._begin)
                 JOB_INSTRUMENTS.remove(self._jobs_of)
+                SHARE_INSTRUMENTS.remove(self._record_share)
                 self._registry.unregister(self)
 
     def _begin(self, election: str, _candidate: str) -> CampaignReport:
@@ -130,6 +135,13 @@ class ElectionCollector:
 
     def _jobs_of(self, election: str) -> JobSeries:
         return self._series_of(election).jobs
+
+    def _record_share(self, group: str, before: WorkerReport, now: WorkerReport) -> None:
+        label, _ = self._labels.of(group)
+        self._share_families.record(label, before, now)
+        # A killed worker's keys would otherwise still count as owned.
+        if (directory := os.environ.get("PROMETHEUS_MULTIPROC_DIR")) is not None:
+            _forget_dead_workers(directory)
 
     def _series_of(self, election: str) -> _Series:
         label, _ = self._labels.of(election)
@@ -187,7 +199,7 @@ class _Series:
         else:
             for gauge in (self.leads, self.jeopardy, self.campaigns):
                 gauge.set(0)  # a killed process with the same pid may have left its values in the file
-            self._forget_dead_workers(self._directory)
+            _forget_dead_workers(self._directory)
 
     def _count_valid_terms(self) -> int:
         """Reads the clock, so the gauge falls at the deadline even if the event loop is blocked."""
@@ -196,20 +208,20 @@ class _Series:
 
     def refresh(self) -> None:
         if self._directory is not None and not self._is_shared:  # too slow for every lock
-            self._forget_dead_workers(self._directory)
+            _forget_dead_workers(self._directory)
 
-    @staticmethod
-    def _forget_dead_workers(directory: str) -> None:
-        """A killed leader would count as leading forever, and Uvicorn has no hook for `mark_process_dead`."""
-        for path in Path(directory).glob("gauge_livesum_*.db"):
-            pid = path.stem.rpartition("_")[2]
-            if pid.isdecimal() and process_state(int(pid)) is ProcessState.DEAD:
-                try:
-                    mark_process_dead(pid, directory)  # type: ignore[no-untyped-call]
-                except FileNotFoundError:
-                    continue  # another worker was faster
-                except OSError as error:
-                    logger.warning("the dead worker %s still counts in the metrics: %s", pid, error)
+
+def _forget_dead_workers(directory: str) -> None:
+    """A killed leader would count as leading forever, and Uvicorn has no hook for `mark_process_dead`."""
+    for path in Path(directory).glob("gauge_livesum_*.db"):
+        pid = path.stem.rpartition("_")[2]
+        if pid.isdecimal() and process_state(int(pid)) is ProcessState.DEAD:
+            try:
+                mark_process_dead(pid, directory)  # type: ignore[no-untyped-call]
+            except FileNotFoundError:
+                continue  # another worker was faster
+            except OSError as error:
+                logger.warning("the dead worker %s still counts in the metrics: %s", pid, error)
 
 
 class _CampaignMetrics:

@@ -18,7 +18,9 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_run
 from incumbent.leadership.reports.leader import Candidate, candidates_of
 from incumbent.leadership.reports.scheduled import OUTCOME_CELL, SCHEDULE_CELL, RunOutcome, ScheduledJob
+from incumbent.leadership.reports.shares import share_status
 from incumbent.leadership.reports.summary import (
+    LEADERLESS,
     LOCKS,
     SUMMARY_CELLS,
     ElectionKind,
@@ -54,6 +56,8 @@ LABELS: Final[Mapping[StatementCode, str]] = {
     StatementCode.STUCK: "Stuck",
     StatementCode.FAILED: "Failed",
     StatementCode.FAILING: "Failing",
+    StatementCode.UNOWNED: "Keys unowned",
+    StatementCode.STALE_KEYS: "Stale list",
 }
 """The label of any other problem is "No leader"."""
 SILENT_REMEDY: Final = "A waiting candidate takes over when the lease expires. Start one if there is none."
@@ -120,10 +124,11 @@ async def read_page(
         unrecorded_end = None
     elif unrecorded_end is None or unrecorded_end[0] != last.token:
         unrecorded_end = (last.token, now_ms)
-    system = await _read_system(context, summary, roster)
+    system = await _read_system(context, summary, roster, control)
     candidates = candidates_of(roster, control, records)[:CANDIDATES_SHOWN_MAX]
-    has_leader = summary.kind is not ElectionKind.MEMBERSHIP
-    why = explain_election(name, roster, control, records, values, now_ms) if has_leader else ()
+    has_leader = summary.kind not in LEADERLESS
+    is_explained = summary.kind is not ElectionKind.MEMBERSHIP
+    why = explain_election(name, roster, control, records, values, now_ms) if is_explained else ()
     if is_semaphore_queue(name):
         summary = dataclasses.replace(summary, leader=None, token=None, since_ms=None)
         has_leader = False
@@ -185,7 +190,8 @@ def _row(summary: ElectionSummary, why: Sequence[Statement], system: _SystemView
         return row("problem", LABELS[code], _sentence(reason), remedy, code)
     if problem is not None:
         state = "warning" if problem.code is StatementCode.STOPPING else "problem"
-        return row(state, LABELS.get(problem.code, "No leader"), *_reason_and_remedy(problem), problem.code)
+        vacant = "No workers" if summary.kind is ElectionKind.SHARE else "No leader"
+        return row(state, LABELS.get(problem.code, vacant), *_reason_and_remedy(problem), problem.code)
     if paused := next((statement for statement in why if statement.code is StatementCode.PAUSED), None):
         return row("warning", "Paused", *_reason_and_remedy(paused), paused.code)
     if system.behind:
@@ -266,7 +272,11 @@ def _terms(
     ]
 
 
-async def _read_system(context: ClientContext, summary: ElectionSummary, roster: Roster) -> _SystemView:
+async def _read_system(
+    context: ClientContext, summary: ElectionSummary, roster: Roster, control: Control
+) -> _SystemView:
+    if summary.kind is ElectionKind.SHARE:
+        return _SystemView({"share": share_status(summary.name, roster, control).as_data()})
     try:
         if summary.kind is ElectionKind.PARTITIONS:
             return await _partitions(context, summary.name)

@@ -28,7 +28,7 @@ from incumbent.errors import (
     WatchLost,
 )
 from incumbent.leadership.connect import Cluster, connect, context_of
-from incumbent.leadership.reports.listing import as_listing, for_each_group, stored_groups
+from incumbent.leadership.reports.listing import as_listing, enclosing_share, for_each_group, shown_groups
 from incumbent.leadership.reports.summary import KIND_BY_CELL, ElectionKind, kind_of
 from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.leadership.state.history import HISTORY_CELL
@@ -152,7 +152,7 @@ class SharedReader:
     async def _list_once(self, engine: Engine) -> float:
         """Read new groups and drop vanished ones. Returns the time spent waiting for the listing itself."""
         began_s, listing_s, unseen = monotonic(), 0.0, {*self._tracked, *self.index.names}
-        async with stored_groups(engine, self.prefix) as pages:
+        async with shown_groups(engine, self.prefix) as pages:
             while True:
                 asked_s = monotonic()
                 async with asyncio.timeout(REQUEST_S_MAX):
@@ -181,7 +181,7 @@ class SharedReader:
                 async with aclosing(engine.watch_groups(self.prefix)) as names:
                     async for name in names:
                         if name is not None:
-                            self.refresh(name)
+                            self._announce(name)
                         else:
                             self._list_now.set()
                             for known in islice(self._tracked, ANNOUNCED_BATCH_MAX):
@@ -196,6 +196,11 @@ class SharedReader:
             await sleep(TICK_S)
         self._list_now.set()
         await asyncio.Future()
+
+    def _announce(self, name: str) -> None:
+        """A share's workers report the changes of its keys."""
+        if name in self._tracked or enclosing_share(name, self.prefix) in (None, name):
+            self.refresh(name)
 
     async def _read_pending(self) -> None:
         async def read(group: StoredGroup) -> None:

@@ -23,6 +23,7 @@ from incumbent.leadership.state import history as histories
 from incumbent.leadership.state.control import CONTROL_CELL, Control
 from incumbent.leadership.state.dead_members import all_expire_in, read_without_dead
 from incumbent.leadership.state.history import HISTORY_CELL, Record
+from incumbent.leadership.state.shares import share_of
 
 SLOTS_CELL: Final = "slots"
 """In a semaphore's queue: its number of slots. See `recipes/semaphore.py`."""
@@ -115,6 +116,8 @@ async def prune_one(engine: Engine, group: StoredGroup, options: PruneOptions, n
 
 def _groups_using_data(group: str, cells: dict[str, Cell]) -> list[str]:
     """The other groups whose members rely on this group's cells, even while it has no candidate."""
+    if (share := share_of(group)) is not None:
+        return [share]
     slots = cells.get(SLOTS_CELL, _ABSENT).value or b""
     if kind_of(group, ()) is ElectionKind.SEMAPHORE and slots.isdigit() and len(slots) <= SLOTS_DIGITS_MAX:
         return [f"{group.removesuffix('/queue')}/{number}" for number in range(int(slots))]

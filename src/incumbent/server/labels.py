@@ -5,6 +5,8 @@ from __future__ import annotations
 import threading
 from typing import Final
 
+from incumbent.leadership.state.shares import share_of
+
 NAMES_MAX: Final = 200
 OTHER: Final = "(other)"
 SHARED_PREFIXES: Final = ("lock/", "semaphore/")
@@ -21,6 +23,8 @@ class ElectionLabels:
 
     def of(self, election: str, candidate: str = "") -> tuple[str, str]:
         """Return the labels `election` and `candidate`. The result for the same arguments never changes."""
+        if (share := share_of(election)) not in (None, election):
+            election = f"{share}/*"
         if election.startswith(SHARED_PREFIXES):
             known, limit, shared = self._locks, self._locks_max, election.partition("/")[0] + "/*"
         else:

@@ -1,7 +1,7 @@
 // The page of one election.
-import { age, card, clock, h, named, pill, prose, table } from "./dom.js";
+import { age, card, clock, h, named, number, pill, prose, table } from "./dom.js";
 import { kind, remedy, waiters } from "./overview.js";
-import { partitions, ring, standby } from "./systems.js";
+import { partitions, ring, share, standby } from "./systems.js";
 import { termTable, timeline } from "./timeline.js";
 
 const SPANS = [["1 min", 60e3], ["15 min", 900e3], ["1 h", 3600e3], ["1 d", 86400e3], ["All", 0]];
@@ -14,6 +14,7 @@ const WORDS = {
     leader: "Holder", leading: "Held for", vacant: "Free for", idle: "Free",
     count: "Waiters", queue: "Holder and waiters", empty: "Nobody holds this lock or waits for it.",
   },
+  share: { queue: "Workers", empty: "No worker is running." },
 };
 
 export function election(data, query, now, status) {
@@ -24,7 +25,7 @@ export function election(data, query, now, status) {
   const { row } = data;
   const span = Number(query.get("span")) || 0;
   const words = WORDS[row.kind] ?? WORDS.election;
-  const stuck = row.code === "stuck" && data.candidates[0];
+  const stuck = row.code === "stuck" && !data.share && data.candidates[0];
   const lanes = data.candidates.map((one) => one.host);
   const history = { terms: data.terms, lanes, vacant: row.leader == null, stuck, silent: row.code === "silent", idle: words.idle, now };
   let vacant = row.state === "idle" ? `${words.idle} for` : words.vacant;
@@ -44,11 +45,15 @@ export function election(data, query, now, status) {
         data.paused ? button("resume", "Resume") : button("pause", "Pause"),
         row.leader != null && lanes.length > 1 && button("handover", "Hand over"))),
     row.reason && h(`div.notice.${row.state}`, { "data-key": "problem" }, h("strong.name", null, prose(row.reason)), remedy(row)),
-    h("dl.facts", { "data-key": "facts" },
+    data.share ? h("dl.facts", { "data-key": "facts" },
+      fact("Keys", number(data.share.keys)),
+      fact("Without an owner", number(data.share.unowned)),
+      fact("Workers", number(row.candidates))) : h("dl.facts", { "data-key": "facts" },
       fact(words.leader, row.leader == null ? "None" : named(row.leader)),
       fact(row.leader == null ? vacant : words.leading, row.since == null ? "–" : age(now - row.since)),
       fact("Token", data.token ?? "–"),
       fact(words.count, String(row.kind === "lock" ? waiters(row) : row.candidates))),
+    data.share && share(data.share),
     data.partitions && partitions(data.partitions),
     data.slots && ring(data.slots),
     data.standby && standby(data.standby),

@@ -45,7 +45,7 @@ export const waiters = (one) => one.candidates - (one.leader == null ? 0 : 1);
 
 function participants(one) {
   if (one.kind === "lock") return plural(waiters(one), "waiter");
-  return plural(one.candidates, one.kind === "membership" ? "member" : "candidate");
+  return plural(one.candidates, { membership: "member", share: "worker" }[one.kind] ?? "candidate");
 }
 
 export const kind = (one) => one.kind !== "election" && !one.name.startsWith(`${one.kind}/`) && h("span.kind", null, one.kind);

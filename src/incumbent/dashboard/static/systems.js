@@ -84,3 +84,18 @@ export function demo(data) {
     h("ul", null, data.map(node)),
     h("p.name", { id: "demo-error", role: "status" }, data.error));
 }
+
+export function share(data) {
+  const most = Math.max(...data.workers.map((one) => one.owned));
+  const keys = (count, names) => (count ? [number(count), " ", h("small.muted.name", null, names.join(", "))] : note("–"));
+  const state = (one) => {
+    if (one.silent) return pill("problem", "Not renewing");
+    if (one.drained) return pill("warning", "Drained");
+    return one.is_stopping ? pill("warning", "Stopping") : pill("ok", "Up");
+  };
+  return data.workers.length > 0 && card("Keys", null,
+    table(["Worker", "Owned", "Failing", "Awaited", "Stuck", "State"], data.workers.map((one) => [
+      null, named(one.name), [meter(one.owned, most), number(one.owned)], keys(one.failing, Object.keys(one.failing_keys)),
+      keys(one.waiting, one.waiting_keys), keys(one.stuck, one.stuck_keys), state(one),
+    ])));
+}

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Final, Protocol, TypeAlias
 
 from incumbent.leadership.events import TermEvent
@@ -25,22 +24,8 @@ Instrument: TypeAlias = Callable[[str, str], CampaignReport]
 """Called with the election and the candidate when a campaign begins."""
 
 INSTRUMENTS: Final = list[Instrument]()
-_share_workers: Final = list[tuple[str, Callable[[], WorkerReport]]]()
-
-
-@contextmanager
-def running_share(group: str, report: Callable[[], WorkerReport]) -> Iterator[None]:
-    """Include a worker in `share_reports` during the block."""
-    _share_workers.append((group, report))
-    try:
-        yield
-    finally:
-        _share_workers.remove((group, report))
-
-
-def share_reports() -> list[tuple[str, WorkerReport]]:
-    """Return the group and the current report of each share that this process works for. Any thread can call this."""
-    return [(group, report()) for group, report in _share_workers.copy()]
+SHARE_INSTRUMENTS: Final = list[Callable[[str, WorkerReport, WorkerReport], None]]()
+"""Called with a share's group, and the previous and the new report of one of its workers."""
 
 
 def report_campaign(election: str, candidate: str) -> CampaignReport | None:
@@ -52,6 +37,22 @@ def report_campaign(election: str, candidate: str) -> CampaignReport | None:
         if tracing.is_enabled():
             instruments.append(tracing.CampaignSpans)
     return _Reports(instruments, election, candidate) if instruments else None
+
+
+class ShareReports:
+    """Passes one worker's reports to the instruments, including those that are added later."""
+
+    def __init__(self, group: str) -> None:
+        self._group = group
+        self._last = dict[object, WorkerReport]()
+
+    def tell(self, report: WorkerReport) -> None:
+        for instrument in SHARE_INSTRUMENTS.copy():
+            before = self._last.get(instrument)
+            if report != before:
+                self._last[instrument] = report
+                with tracing.logged_failure(self._group):
+                    instrument(self._group, before or WorkerReport(), report)
 
 
 def declare_election(election: str) -> None:

@@ -11,6 +11,9 @@ from incumbent.engines.api import Engine, ListingEngine, StoredGroup
 from incumbent.engines.inputs import check_name
 from incumbent.errors import NotAllowed, OutcomeUnknown, Unsupported
 from incumbent.leadership.reports.summary import KIND_BY_CELL, SUMMARY_CELLS, ElectionSummary, summary_of
+from incumbent.leadership.state.control import CONTROL_CELL
+from incumbent.leadership.state.history import HISTORY_CELL
+from incumbent.leadership.state.shares import share_of
 from incumbent.system.tasks import gather, start_task
 
 T = TypeVar("T")
@@ -50,6 +53,39 @@ def stored_groups(engine: Engine, prefix: str) -> aclosing[AsyncGenerator[Sequen
     return aclosing(in_time())
 
 
+def shown_groups(engine: Engine, prefix: str) -> aclosing[AsyncGenerator[Sequence[StoredGroup], None]]:
+    """Like `stored_groups`, but each share stands for its keys, and comes last."""
+
+    async def folded() -> AsyncGenerator[Sequence[StoredGroup], None]:
+        shares = dict[str, bool]()  # whether each has settings or checkpoints
+        elections = set[str]()  # whose names only look like those of shares
+        async with stored_groups(engine, prefix) as pages:
+            async for page in pages:
+                others = list[StoredGroup]()
+                for group in page:
+                    share = enclosing_share(group.name, prefix)
+                    if share is not None and HISTORY_CELL not in group.cells:
+                        shares[share] = shares.get(share, False) or bool(group.cells)
+                        continue
+                    others.append(group)
+                    if share == group.name:
+                        elections.add(share)
+                yield others
+        yield [
+            StoredGroup(name, (CONTROL_CELL,) if has_cells else ())
+            for name, has_cells in shares.items()
+            if name not in elections
+        ]
+
+    return aclosing(folded())
+
+
+def enclosing_share(group: str, prefix: str) -> str | None:
+    """Return the share under which a listing shows this group. With the prefix ``share/NAME/``, it shows the keys."""
+    share = share_of(group)
+    return share if share is not None and share.startswith(prefix) else None
+
+
 async def read_summary(
     engine: Engine, name: str, now_ms: int, cells: Collection[str] | None = None
 ) -> ElectionSummary:
@@ -69,7 +105,7 @@ async def summary_pages(
     engine: Engine, prefix: str, wall_ms: Callable[[], int]
 ) -> AsyncGenerator[list[ElectionSummary], None]:
     """Yield the summaries of all elections whose names start with `prefix`, in pages and in no order."""
-    async with stored_groups(engine, prefix) as pages:
+    async with shown_groups(engine, prefix) as pages:
         async for page in pages:
             summaries = await for_each_group(
                 page, lambda one: answered(read_summary(engine, one.name, wall_ms(), one.cells))

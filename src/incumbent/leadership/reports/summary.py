@@ -18,11 +18,13 @@ from incumbent.leadership.reports.scheduled import (
     ScheduledJob,
     read_jobs,
 )
+from incumbent.leadership.reports.shares import share_status
 from incumbent.leadership.state import control as controls
 from incumbent.leadership.state import history as histories
 from incumbent.leadership.state.control import CONTROL_CELL, NOTHING_SAID, Control, Paused
 from incumbent.leadership.state.history import HISTORY_CELL, Record
 from incumbent.leadership.state.queue import QueueEntry, queue_of
+from incumbent.leadership.state.shares import SHARE_PREFIX, is_key, is_share
 
 
 class ElectionKind(StrEnum):
@@ -37,6 +39,7 @@ class ElectionKind(StrEnum):
     CACHE = "cache"
     PARTITIONS = "partitions"
     STANDBY = "standby"
+    SHARE = "share"
 
 
 KIND_BY_PREFIX: Final[Mapping[str, ElectionKind]] = {
@@ -45,6 +48,7 @@ KIND_BY_PREFIX: Final[Mapping[str, ElectionKind]] = {
     "schedule/": ElectionKind.SCHEDULE,
     "membership/": ElectionKind.MEMBERSHIP,
     "standby/": ElectionKind.STANDBY,
+    SHARE_PREFIX: ElectionKind.SHARE,
 }
 KIND_BY_CELL: Final[Mapping[str, ElectionKind]] = {
     "partitions": ElectionKind.PARTITIONS,
@@ -55,6 +59,7 @@ KIND_BY_CELL: Final[Mapping[str, ElectionKind]] = {
 SUMMARY_CELLS: Final = (CONTROL_CELL, HISTORY_CELL, *RUN_CELLS)
 """The cells whose values a summary needs. Of the others it only needs the names."""
 LOCKS: Final = (ElectionKind.LOCK, ElectionKind.SEMAPHORE)
+LEADERLESS: Final = (ElectionKind.MEMBERSHIP, ElectionKind.SHARE)
 _OFTEN_EMPTY: Final = (*LOCKS, ElectionKind.MEMBERSHIP)
 FAILURES: Final = (StatementCode.FAILED, StatementCode.FAILING, StatementCode.OVERDUE)
 """The problems that an election can have while it has a leader, or needs none."""
@@ -68,7 +73,7 @@ class ElectionSummary:
     """The full name. For example, the lock ``a`` is ``lock/a``."""
     kind: ElectionKind  #: What the election is used for.
     leader: str | None
-    """The leader's name, or None. A membership never has a leader."""
+    """The leader's name, or None. A membership or a share never has a leader."""
     token: int | None
     """The leader's token, or 0 if it is another library's candidate."""
     since_ms: int | None
@@ -85,7 +90,12 @@ class ElectionSummary:
 
 
 def kind_of(name: str, cells: Collection[str]) -> ElectionKind:
+    has_history = HISTORY_CELL in cells
+    if is_key(name, has_history=has_history):
+        return ElectionKind.LOCK
     prefix = name[: name.find("/") + 1]
+    if prefix == SHARE_PREFIX and has_history:
+        prefix = ""
     by_cell = (kind for cell, kind in KIND_BY_CELL.items() if cell in cells)
     return KIND_BY_PREFIX.get(prefix) or next(by_cell, ElectionKind.ELECTION)
 
@@ -107,19 +117,17 @@ def summary_of(
         records = histories.as_told(histories.read(Cell(values.get(HISTORY_CELL), 0)), now_ms)
     except EngineError as error:
         unreadable = Statement(StatementCode.ENGINE, str(error))
-    leader = None if kind is ElectionKind.MEMBERSHIP else leader_of(roster, control, records)
+    leader = None if kind in LEADERLESS else leader_of(roster, control, records)
     if leader is not None:
         since_ms = _leads_since_ms(queue[0], leader.token, records)
     else:
         since_ms = records[-1].ended_ms if records else None
     jobs = jobs_of(roster, records, values, now_ms)
-    statements = (
-        ()
-        if kind is ElectionKind.MEMBERSHIP
-        else _explain(name, roster, control, records, values, jobs, now_ms)
-    )
-    if leader is not None and roster.members[0].expires_in is not None:
-        problem: Statement | None = Statement(
+    statements = () if kind in LEADERLESS else _explain(name, roster, control, records, values, jobs, now_ms)
+    if kind is ElectionKind.SHARE:
+        problem = next(iter(share_status(name, roster, control).problems), None)
+    elif leader is not None and roster.members[0].expires_in is not None:
+        problem = Statement(
             StatementCode.SILENT, f"{leader.candidate} has stopped renewing its lease, and may be dead."
         )
     elif leader is None and (queue or (records and not may_idle(kind, records, values))):
@@ -155,6 +163,8 @@ def explain_election(
     now_ms: int,
 ) -> tuple[Statement, ...]:
     """Return what `incumbent why` shows. `records` is from `as_told`, and `values` has the RUN_CELLS that exist."""
+    if is_share(name, has_history=bool(records)):
+        return tuple(share_status(name, roster, control).statements())
     jobs = jobs_of(roster, records, values, now_ms)
     return _explain(name, roster, control, records, values, jobs, now_ms)
 
@@ -168,7 +178,7 @@ def _explain(
     jobs: tuple[ScheduledJob, ...],
     now_ms: int,
 ) -> tuple[Statement, ...]:
-    kind = kind_of(name, values)
+    kind = kind_of(name, (*values, HISTORY_CELL) if records else values)
     queue = queue_of(roster)
     held_since_ms = None
     if queue and kind in LOCKS and not is_semaphore_queue(name):

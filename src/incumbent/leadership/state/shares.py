@@ -26,6 +26,8 @@ class WorkerReport(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     """The type of the exception with which the last call of `keys` failed, or an empty string."""
     disagrees: bool = False
     """Whether another worker has had a different list for a long time."""
+    is_stopping: bool = False
+    """Whether it takes no more keys, because it is shutting down or has seen its drain."""
     owned: int = 0
     """The number of keys that it owns."""
     failing: int = 0
@@ -59,6 +61,15 @@ def share_of(group: str) -> str | None:
     if not group.startswith(SHARE_PREFIX):
         return None
     return share_group(group.removeprefix(SHARE_PREFIX).partition("/")[0])
+
+
+def is_share(group: str, *, has_history: bool) -> bool:
+    """An election with such a name has a history, which tells it apart."""
+    return share_of(group) == group and not has_history
+
+
+def is_key(group: str, *, has_history: bool) -> bool:
+    return share_of(group) not in (None, group) and not has_history
 
 
 def encode_report(report: WorkerReport) -> bytes:

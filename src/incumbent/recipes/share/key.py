@@ -86,6 +86,10 @@ class SharedKey:
         return KeyState.WAITING if self._term is None else KeyState.OWNED
 
     @property
+    def is_working(self) -> bool:
+        return self._term is not None or self._is_stuck
+
+    @property
     def _is_stuck(self) -> bool:
         body = self._body
         return body is not None and body.term_state.over and not body.workers.is_idle()

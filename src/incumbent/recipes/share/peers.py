@@ -38,7 +38,7 @@ class SharePeers:
         for entry in queue:
             member = membership_id(entry.order, entry.id)
             report = read_report(entry.value)
-            if report is None or is_drained(entry.candidate, control):
+            if report is None or report.is_stopping or is_drained(entry.candidate, control):
                 continue
             if member != own_id and report.digest != own_digest:
                 since_s = self._differs_s.get((member, report.digest), now_s)

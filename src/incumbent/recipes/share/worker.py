@@ -7,11 +7,11 @@ from contextlib import suppress
 from typing import Any, Final, Protocol
 
 from incumbent.errors import EngineUnavailable, InvalidInput
-from incumbent.leadership.campaign.shutdown import CLEAN_UP_S, StoppableRun
+from incumbent.leadership.campaign.shutdown import CLEAN_UP_S, POLL_S, StoppableRun
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.hosts.body import ERROR_CHARS_MAX
 from incumbent.leadership.notice import StopNotice, process_stop
-from incumbent.leadership.reports.instruments import running_share
+from incumbent.leadership.reports.instruments import ShareReports
 from incumbent.leadership.state.control import is_drained
 from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.state.shares import KEYS_NAMED_MAX, WorkerReport
@@ -71,24 +71,23 @@ class ShareWorker:
         self._changed = asyncio.Event()
         self._workers_changed = asyncio.Event()
         self._stop = StopNotice()
+        self._is_drained = False
+        self._is_leaving = False
+        self._instruments = ShareReports(group)
 
     async def run(self) -> None:
         """Work until cancelled, and then give the keys' work its grace period."""
         self._stop.follow_stops()
-        with running_share(self._group, self.report):
-            try:
-                stoppable = StoppableRun(self._context, self._group, exits=False, one_off=False)
-                await stoppable.run(self._take_part())
-                await (
-                    asyncio.Event().wait()
-                )  # a lifespan is stopping, and cancels this once the keys have finished
-            finally:
-                await self._wait_for_keys()
+        try:
+            stoppable = StoppableRun(self._context, self._group, exits=False, one_off=False)
+            await stoppable.run(self._take_part())
+            await asyncio.Event().wait()  # a lifespan is stopping, and cancels this next
+        finally:
+            await self._end_keys()
 
     def report(self) -> WorkerReport:
-        """Any thread can call this."""
         by_state = defaultdict[KeyState, list[SharedKey]](list)
-        for _, key in sorted(self._keys.copy().items()):
+        for _, key in sorted(self._keys.items()):
             by_state[key.state].append(key)
 
         def names(state: KeyState) -> tuple[str, ...]:
@@ -99,6 +98,7 @@ class ShareWorker:
             digest=self._digest,
             list_error=self._list_error,
             disagrees=self._disagrees,
+            is_stopping=self._is_leaving or self._is_drained,
             owned=len(by_state[KeyState.OWNED]),
             failing=len(by_state[KeyState.FAILING]),
             waiting=len(by_state[KeyState.WAITING]),
@@ -109,40 +109,52 @@ class ShareWorker:
         )
 
     async def _take_part(self) -> None:
-        """It leaves the group before its keys have finished, so that their next owners are already waiting."""
         try:
             await first_end(self._follow(), self._stop.wait())
         finally:
-            for key in self._keys.values():
-                if self._stop.is_given:
-                    key.abandon()
-                else:
-                    key.release()
             with suppress(EngineUnavailable):  # the client is closed, and has ended its session
-                await self._call(self._member.leave())
+                await self._leave()
 
     async def _follow(self) -> None:
         # Without a list it would be assigned keys that it can't start.
         await self._refresh()
         while not self._digest and not self._context.closed:
+            self._instruments.tell(self.report())
             await sleep(self._refresh_s)
             await self._refresh()
         await self._call(self._member.join(self.report()))
         await first_end(self._follow_workers(), self._follow_keys(), self._balance(), self._publish())
 
-    async def _wait_for_keys(self) -> None:
-        """A thread that hangs is left behind. It keeps its key until it ends."""
+    async def _leave(self) -> None:
+        """Its report makes the next owners queue up. It stays in the group meanwhile, so that operators see its work."""
+        self._is_leaving = True
+        for key in self._keys.values():
+            if self._stop.is_given:
+                key.abandon()
+            else:
+                key.release()
         try:
-            if not self._stop.is_given:
-                await self._until_keys_end(process_stop.grace_s)
+            if self._is_working():
+                await wait_at_most(
+                    process_stop.grace_s + CLEAN_UP_S, first_end(self._publish(), self._finish())
+                )
         finally:
-            for key in self._keys.values():
-                key.end()
-        await self._until_keys_end(CLEAN_UP_S)
+            self._instruments.tell(WorkerReport(listed=len(self._listed)))
+            await self._call(self._member.leave())
 
-    async def _until_keys_end(self, timeout_s: float) -> None:
+    async def _finish(self) -> None:
+        while self._is_working():
+            await sleep(POLL_S)
+
+    def _is_working(self) -> bool:
+        return any(key.is_working for key in self._keys.values())
+
+    async def _end_keys(self) -> None:
+        """A thread that hangs is left behind. It keeps its key until it ends."""
+        for key in self._keys.values():
+            key.end()
         if tasks := [key.task for key in self._keys.values()]:
-            await asyncio.wait(tasks, timeout=timeout_s)
+            await asyncio.wait(tasks, timeout=CLEAN_UP_S)
 
     # --- the two lists --------------------------------------------------------------------------------------------
 
@@ -187,12 +199,21 @@ class ShareWorker:
         self._list_error = kind
 
     async def _publish(self) -> None:
+        """The metrics have their own loop, because an outage delays the engine's copy."""
+        await first_end(self._tell_instruments(), self._tell_engine())
+
+    async def _tell_instruments(self) -> None:
+        while True:
+            self._instruments.tell(self.report())
+            await sleep(REPORT_EVERY_S)
+
+    async def _tell_engine(self) -> None:
         published = None
         while True:
-            await sleep(REPORT_EVERY_S)
             if (report := self.report()) != published:
                 await self._call(self._member.publish(report))
                 published = report
+            await sleep(REPORT_EVERY_S)
 
     # --- the keys -------------------------------------------------------------------------------------------------
 
@@ -205,11 +226,11 @@ class ShareWorker:
 
     def _apply(self, state: ElectionState) -> None:
         wanted = self._wanted_keys(state)
-        is_leaving = is_drained(self._candidate, state.control)
+        self._is_drained = is_drained(self._candidate, state.control)
         for name, key in self._keys.items():
             if name in wanted:
                 key.want()
-            elif is_leaving or name not in self._listed:
+            elif self._is_drained or name not in self._listed:
                 key.release()
             else:
                 key.offer()

@@ -52,7 +52,7 @@ SECRET_FILE_BYTES_MAX: Final = 64 * 1024
 SECRETS_MAX: Final = 8
 """How many secrets of one hello are checked."""
 RULES_MAX: Final = 1024
-RECIPES: Final = frozenset({"lock", "schedule", "semaphore", "membership", "standby"})
+RECIPES: Final = frozenset({"lock", "schedule", "semaphore", "membership", "standby", "share"})
 """Recipes use elections that begin with these words: the lock `billing` is the election `lock/billing`."""
 EVERYTHING: Final = None
 """Used in place of an election's name when keys do not belong to one election."""
@@ -155,6 +155,9 @@ def _names_covering(election: str) -> Iterator[str]:
         yield name  # a shard is also a standby of its own, which `billing/*` covers
     if is_shard or (recipe == "semaphore" and "/" in name):  # semaphore/billing/queue, semaphore/billing/0, …
         name = name.rpartition("/")[0]
+        yield f"{recipe}/{name}"
+    if recipe == "share" and "/" in name:  # one of its keys, which may contain slashes
+        name = name.partition("/")[0]
         yield f"{recipe}/{name}"
     if slash and recipe in RECIPES:
         yield name
