@@ -1,0 +1,94 @@
+"""Real workers on real servers."""
+
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+
+import pytest
+
+from tests.recipes.share.fleet import WorkerFleet
+from tests.servers.every import EVERY
+
+pytestmark = pytest.mark.long
+
+
+def numbered(first, end):
+    return [f"feed-{number}" for number in range(first, end)]
+
+
+@pytest.mark.parametrize("engine", EVERY)
+def test_items_stay_in_order_while_workers_and_keys_change(engine, tmp_path):
+    (tmp_path / "server").mkdir()
+    with EVERY[engine](tmp_path / "server") as url, WorkerFleet(url, tmp_path, ttl_s=6, step_s=0.3) as fleet:
+        fleet.set_keys(numbered(0, 12))
+        fleet.start("a")
+        fleet.start("b", "follow_async")
+        fleet.until_divided("ab")
+
+        fleet.start("c")
+        fleet.set_keys(numbered(2, 15))
+        fleet.until_divided("abc")
+
+        fleet.kill("a")
+        fleet.set_keys(numbered(3, 16))
+        fleet.until_divided("bc")
+
+        fleet.freeze("c")
+        fleet.set_keys(numbered(0, 14))
+        fleet.until_divided("b")
+        fleet.thaw("c")
+        fleet.until_divided("bc")
+
+        for old, new, work in ("b", "d", "follow"), ("c", "e", "follow_async"):
+            fleet.start(new, work)
+            assert fleet.terminate(old) == -signal.SIGTERM
+        fleet.until_divided("de")
+    fleet.check_no_overlap()
+    fleet.check_items()
+
+
+@pytest.mark.parametrize("engine", EVERY)
+def test_a_kill_a_stop_and_a_drain_do_not_wait_for_the_ttl(engine, tmp_path):
+    """The TTL is longer than the test waits."""
+    (tmp_path / "server").mkdir()
+    with EVERY[engine](tmp_path / "server") as url, WorkerFleet(url, tmp_path, ttl_s=300) as fleet:
+        fleet.set_keys(numbered(0, 12))
+        for name, work in zip("abcd", ["follow", "follow_async"] * 2, strict=True):
+            fleet.start(name, work)
+        fleet.until_divided("abcd")
+        fleet.kill("a")
+        fleet.until_divided("bcd")
+        fleet.terminate("b")
+        fleet.until_divided("cd")
+
+        drain = [sys.executable, "-m", "incumbent", "drain", url, "share/feeds", "c", "--wait", "60"]
+        subprocess.run(drain, check=True, timeout=90)
+        drained_s = time.monotonic()
+        fleet.until_divided("d")
+    assert not [step for step in fleet.steps() if step.worker == "c" and step.at_s > drained_s]
+    fleet.check_no_overlap()
+    fleet.check_items()
+
+
+@pytest.mark.parametrize("engine", EVERY)
+def test_the_most_keys_run_on_one_worker_and_on_ten(engine, tmp_path):
+    from incumbent.recipes.share.key_lists import keys_max
+
+    (tmp_path / "server").mkdir()
+    names = [f"w{number}" for number in range(10)]
+    with (
+        EVERY[engine](tmp_path / "server") as url,
+        WorkerFleet(url, tmp_path, ttl_s=30, step_s=1, refresh_s=5) as fleet,
+    ):
+        fleet.set_keys(numbered(0, keys_max(url)))
+        fleet.start(names[0], "idle_blocking")
+        fleet.until_divided(names[:1], is_idle=True)
+        for name in names[1:]:
+            fleet.start(name, "idle")
+        owners = fleet.until_divided(names, is_idle=True)
+        assert max(Counter(owners.values()).values()) <= 1.15 * len(fleet.keys) / len(names)
+        fleet.kill(names[1])
+        fleet.until_divided([names[0], *names[2:]], is_idle=True)
+    fleet.check_no_overlap()
