@@ -74,12 +74,16 @@ class WorkerFleet:
     def steps(self):
         lines = (self.directory / "steps").read_text().split("\n")[:-1]
         rows = (line.split() for line in lines)
-        return [Step(kind, key, who, int(token), int(item), float(at)) for kind, key, who, token, item, at in rows]
+        return [
+            Step(kind, key, who, int(token), int(item), float(at)) for kind, key, who, token, item, at in rows
+        ]
 
     def owners(self, since_s=0.0):
         """Return the worker of each key whose last step is an item from `since_s` on."""
         last = {step.key: step for step in sorted(self.steps(), key=lambda step: step.at_s)}
-        return {key: step.worker for key, step in last.items() if step.kind == "item" and step.at_s >= since_s}
+        return {
+            key: step.worker for key, step in last.items() if step.kind == "item" and step.at_s >= since_s
+        }
 
     def until_divided(self, workers, *, is_idle=False):
         """Wait until exactly the listed keys work, each on the worker that it is assigned to."""
