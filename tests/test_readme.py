@@ -22,7 +22,7 @@ from tests.net.ports import free_port
 from tests.walkthrough import WalkthroughShell
 
 README = ROOT / "README.md"
-ELECTION, LOCK, SCHEDULE = blocks(README, "python")
+ELECTION, LOCK, SCHEDULE, SHARE = blocks(README, "python")
 SET_UP = ELECTION.partition("def work")[0]
 STATUS = [sys.executable, "-m", "incumbent", "status"]
 (VOTERS,) = blocks(README, "sh")
@@ -122,6 +122,19 @@ def test_the_schedule_reports_at_its_times(tmp_path: Path) -> None:
             process.kill()
     assert one < two
     assert one % 1 == two % 1 == 0
+
+
+@pytest.mark.slow
+def test_the_share_follows_every_tenant(tmp_path: Path) -> None:
+    command = [sys.executable, "-u", "-c", SET_UP + SHARE]
+    environment = os.environ | {"HOME": str(tmp_path)}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:
+        try:
+            output = first_line(process.stdout) + first_line(process.stdout)
+        finally:
+            process.kill()
+    assert "acme" in output
+    assert "globex" in output
 
 
 def test_the_figures_are_those_of_the_performance_page() -> None:

@@ -48,6 +48,7 @@ from tests.mutants.catalogue.resumes import RESUMES
 from tests.mutants.catalogue.run_outcomes import RUN_OUTCOMES
 from tests.mutants.catalogue.schedulers import SCHEDULERS
 from tests.mutants.catalogue.servers import SERVERS
+from tests.mutants.catalogue.shares import SHARES
 from tests.mutants.catalogue.slow_disks import SLOW_WRITES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.standby_minimum import STANDBY_MINIMUM
@@ -114,6 +115,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *RECORDS,
     *REDIS,
     *SERVERS,
+    *SHARES,
     *ZOOKEEPER,
     *ZAB,
     *FENCES,

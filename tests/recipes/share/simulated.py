@@ -6,6 +6,7 @@ import logging
 from collections import Counter, defaultdict
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import pairwise
 
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
 from incumbent.recipes import Share
@@ -165,7 +166,7 @@ async def under_partitions(sim):
         assert max(team.loads.values()) <= -(-115 * len(team.keys) // 300)
     for key, items in team.items.items():
         assert items[0][1] == 0
-        for (token, item), (next_token, next_item) in zip(items, items[1:], strict=False):  # noqa: RUF007
+        for (token, item), (next_token, next_item) in pairwise(items):
             assert next_token >= token, key
             assert next_item - item in ((1,) if next_token == token else (0, 1)), (key, item, next_item)
     seen["terms"] = sum(map(len, team.calls.values()))

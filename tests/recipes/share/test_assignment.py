@@ -1,5 +1,6 @@
 import math
 from fractions import Fraction
+from itertools import pairwise
 from statistics import mean
 
 import pytest
@@ -50,10 +51,7 @@ def test_a_worker_moves_little_more_than_its_own_part(key_count, worker_count, r
 def test_a_new_key_moves_few_others():
     keys = [str(number) for number in range(220)]
     results = [owners(keys[:count], "abcde") for count in range(200, 221)]
-    moved = [
-        sum(before[key] != after[key] for key in before)
-        for before, after in zip(results, results[1:], strict=False)
-    ]
+    moved = [sum(before[key] != after[key] for key in before) for before, after in pairwise(results)]
     assert mean(moved) < 1
 
 

@@ -10,7 +10,8 @@ from contextlib import contextmanager
 from enum import Enum
 
 import pytest
-from prometheus_client import CollectorRegistry
+from prometheus_client import CollectorRegistry, generate_latest
+from sqlalchemy import create_engine, text
 
 import incumbent
 from incumbent.cli import main
@@ -22,6 +23,9 @@ from incumbent.leadership.connect import context_of
 from incumbent.recipes.share import worker
 from incumbent.recipes.share.key_lists import keys_max
 from incumbent.voter.transport.access import AccessRule, rules_for
+from tests.examples import ROOT, blocks
+from tests.incidents.alerts import RULES
+from tests.servers.prometheus import fired_alerts
 
 KEYS = ["a", "b/c", "d"]
 
@@ -114,9 +118,9 @@ def test_a_thread_that_hangs_keeps_its_key_and_no_other(url, client, capsys, mon
         try:
             until(lambda: len(owners) == 3)
             with working(url, second, name="x"):
-                code, text = cli(capsys, "drain", url, "share/s", "w", "--wait", "0.5")
+                code, output = cli(capsys, "drain", url, "share/s", "w", "--wait", "0.5")
                 assert code == 2
-                assert "may still be leading" in text
+                assert "may still be leading" in output
                 until(lambda: "on w doesn't stop: a" in cli(capsys, "why", url, "share/s")[1])
                 until(lambda: owners == {"a": "w", "b/c": "x", "d": "x"})
                 hang.set()
@@ -175,15 +179,24 @@ def test_checkpoints_show_that_a_share_has_no_workers_until_they_are_forgotten(u
 
     with working(url, work):
         until(lambda: [share.checkpoint(key).get() for key in KEYS] == [b"a", b"b/c", b"d"])
-        assert (
-            "removed 0"
-            in cli(capsys, "prune", url, "--prefix", "share/", "--include-data", "--older-than", "0")[1]
-        )
     (listed,) = client.elections()
     assert listed.problem.text == "share/s has no workers. Start one."
     for key in KEYS:
         share.forget(key)
     assert client.elections() == ()
+
+
+def test_the_checkpoint_of_a_key_without_an_owner_is_not_pruned(url, client, capsys):
+    checkpoint = client.share("s", []).checkpoint("a")
+    prune = ["prune", url, "--prefix", "share/", "--include-data", "--older-than", "0"]
+    with working(url, lambda key, term: checkpoint.set(term, key), ["a"]):
+        until(checkpoint.get)
+    with working(url, keys=[]):
+        until(client.election("share/s").candidates)
+        cli(capsys, *prune)
+        assert checkpoint.get()
+    cli(capsys, *prune)
+    assert checkpoint.get() is None
 
 
 def test_the_metrics_count_the_keys_under_one_label(url):
@@ -202,6 +215,64 @@ def test_the_metrics_count_the_keys_under_one_label(url):
         assert labels - {None} == {"share/s", "share/s/*"}
     finally:
         collector.close()
+
+
+@pytest.mark.slow
+def test_the_alert_fires_for_failing_and_unowned_keys_and_not_for_a_healthy_share(url, tmp_path):
+    registry = CollectorRegistry()
+    collector = instrument(registry)
+
+    def scrape(*, owned):
+        labels = {"election": "share/s", "state": "owned"}
+        until(lambda: registry.get_sample_value("incumbent_share_keys", labels) == owned)
+        lines = generate_latest(registry).decode().splitlines()
+        return {
+            series: float(value)
+            for series, _, value in (line.rpartition(" ") for line in lines if "{" in line)
+        }
+
+    try:
+        with working(url):
+            healthy = scrape(owned=3)
+        unowned = scrape(owned=0)
+        with working(url, lambda key, term: 1 / 0 if key == "d" else idle(key, term)):
+            failing = scrape(owned=2)
+    finally:
+        collector.close()
+    assert fired_alerts(RULES, [healthy] * 4 + [unowned] * 2 + [healthy] * 4, 60, tmp_path) == set()
+    for broken in unowned, failing:
+        assert fired_alerts(RULES, [broken] * 8, 60, tmp_path) == {"IncumbentKeysNotWorking"}
+
+
+def test_the_guides_checkpoint_in_a_fenced_table_applies_each_item_once(url, tmp_path):
+    engine = create_engine(f"sqlite:///{tmp_path}/app.db")
+
+    def process_batch(connection, feed, after):
+        connection.execute(text("insert into items values (:feed, :item)"), {"feed": feed, "item": after + 1})
+        if after == 2 and feed not in failed:
+            failed.add(feed)
+            raise OSError("after the insert")
+        return after + 1
+
+    def items():
+        with engine.connect() as connection:
+            return connection.scalars(text("select item from items where feed = 'a' order by rowid")).all()
+
+    failed = set()
+    names = {"engine": engine, "process_batch": process_batch}
+    exec(blocks(ROOT / "docs/guides/shares.md", "python")[1], names)
+    with engine.begin() as connection:
+        names["Fence"]("any").create_table(connection)
+        connection.execute(text("create table items (feed, item)"))
+        connection.execute(text("create table feeds as select 'a' as name, 0 as done"))
+    for _ in range(2):
+        count = len(items())
+        with working(url, names["follow"], ["a"]):
+            until(lambda count=count: len(items()) > count + 4)
+    found = items()
+    engine.dispose()
+    assert failed
+    assert found == list(range(1, len(found) + 1))
 
 
 async def test_a_lifespan_runs_a_share_and_lets_its_work_finish(client):

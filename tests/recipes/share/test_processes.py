@@ -8,6 +8,7 @@ from collections import Counter
 
 import pytest
 
+from incumbent.recipes.share.key_lists import keys_max
 from tests.recipes.share.fleet import WorkerFleet
 from tests.servers.every import EVERY
 
@@ -74,8 +75,6 @@ def test_a_kill_a_stop_and_a_drain_do_not_wait_for_the_ttl(engine, tmp_path):
 
 @pytest.mark.parametrize("engine", EVERY)
 def test_the_most_keys_run_on_one_worker_and_on_ten(engine, tmp_path):
-    from incumbent.recipes.share.key_lists import keys_max
-
     (tmp_path / "server").mkdir()
     names = [f"w{number}" for number in range(10)]
     with (

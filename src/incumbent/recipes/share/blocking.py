@@ -18,6 +18,8 @@ from incumbent.recipes.share import share
 from incumbent.recipes.share.share import CHECKPOINT, FORGET_S, REFRESH_S, Keys, KeyWork, ShareHost
 from incumbent.system import callbacks
 
+__all__ = ["Share"]
+
 # ruff: noqa: SLF001  - one subject in two layers
 
 
