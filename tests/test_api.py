@@ -25,9 +25,10 @@ from incumbent import blocking, recipes
 from incumbent.recipes import blocking as blocking_recipes
 from incumbent.recipes import cache_ring, partition_logs, partitions, standby
 from incumbent.recipes.partition_logs import blocking as blocking_logs
+from incumbent.recipes.share import blocking as blocking_shares
 
 ROOT = Path(__file__).parent.parent
-EXPORTING = (incumbent, blocking, recipes, blocking_recipes)
+EXPORTING = (incumbent, blocking, recipes, blocking_recipes, blocking_shares)
 ALL_PUBLIC = ("incumbent.errors", "incumbent.engines.api", "incumbent.engines.url")
 """Every class of these modules is public."""
 OPAQUE = (incumbent.Campaign, incumbent.Hold, incumbent.Environment, recipes.StandbyHost)
@@ -189,6 +190,7 @@ def test_importing_one_recipe_loads_no_other() -> None:
                 "campaign",
                 "candidates",
                 "handover",
+                "is_leader",
                 "leader",
                 "observe",
                 "operations",
@@ -196,6 +198,7 @@ def test_importing_one_recipe_loads_no_other() -> None:
                 "resign",
                 "resign_here",
                 "run",
+                "term",
                 "try_campaign",
             ],
         ),
@@ -217,6 +220,7 @@ def test_importing_one_recipe_loads_no_other() -> None:
                 "locked",
                 "schedule",
                 "semaphore",
+                "share",
             ],
         ),
         (
@@ -228,6 +232,7 @@ def test_importing_one_recipe_loads_no_other() -> None:
                 "candidates_async",
                 "handover",
                 "handover_async",
+                "is_leader",
                 "leader",
                 "leader_async",
                 "observe",
@@ -239,6 +244,7 @@ def test_importing_one_recipe_loads_no_other() -> None:
                 "resign_async",
                 "run",
                 "run_async",
+                "term",
                 "try_campaign",
             ],
         ),

@@ -17,6 +17,10 @@ FOLLOWED = {
     "cli/elections/command.py: why": [f"{ADVICE}why_names_the_leader"],
     "cli/elections/caveats.py: resign": [f"{ADVICE}resign_stops"],
     "cli/elections/caveats.py: resume": [f"{ADVICE}resume_ends"],
+    "leadership/reports/shares.py: resume": ["recipes/share/test_simulated.py::test_no_key_gets_a_new_owner"],
+    "leadership/reports/shares.py: undrain": [
+        "recipes/share/test_simulated.py::test_a_drained_worker_gives_up"
+    ],
     "engines/cluster/backup.py: cluster snapshot": [f"{ADVICE}snapshot_creates"],
     "engines/etcd/history.py: engine bump": ["engines/etcd/test_restored.py::test_who_was_connected_sees"],
     "engines/kubernetes/tokens.py: engine bump": [

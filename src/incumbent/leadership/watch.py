@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import TypeVar
 
@@ -142,10 +143,15 @@ async def read_or_give_up(context: ClientContext, group: str, look: Callable[[],
 
 
 async def follow_group(
-    context: ClientContext, group: str, look: Callable[[], Awaitable[T]], cursor: Callable[[T], object]
+    context: ClientContext,
+    group: str,
+    look: Callable[[], Awaitable[T]],
+    cursor: Callable[[T], object],
+    poll_s: Callable[[T], float] = lambda _: math.inf,
 ) -> AsyncGenerator[T | None, None]:
     """Yield what `look` finds: first as of now, then after each change, the latest only. None: the engine did not respond for
-    `outage_s`. The same value may come again. `cursor` returns the cursor of the roster that was read."""
+    `outage_s`. The same value may come again. `cursor` returns the cursor of the roster that was read, and `poll_s` can
+    shorten the time until the next read."""
     backoff = Backoff(context.environment.rng)
     watch: GroupWatch | None = None
     try:
@@ -157,7 +163,7 @@ async def follow_group(
                 continue
             watch = await renewed_watch(watch, context, group, cursor(found), backoff)
             # With a timeout, because engines differ in what they announce, and because silence does not prove contact.
-            await watch.wait(_poll_s(context, group))
+            await watch.wait(min(_poll_s(context, group), poll_s(found)))
     finally:
         if watch is not None:
             watch.close()

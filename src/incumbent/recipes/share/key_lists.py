@@ -1,4 +1,4 @@
-"""PURE. Checks the list of keys that a program passes to a share."""
+"""Checks the list of keys that a program passes to a share."""
 
 from collections.abc import Iterable
 from itertools import islice

@@ -18,6 +18,9 @@ from incumbent.system.unmocked import sleep
 
 CONFIRM_EVERY_S: Final = 5.0
 """How often a worker confirms that it still holds one of its keys. Its renewals already cover all of them."""
+POLL_S_MIN: Final = 0.5
+POLLS_PER_S: Final = 10
+"""Of all workers together. On Redis, PostgreSQL and Kubernetes, only a read shows that a worker has stopped renewing."""
 
 
 class ShareMember:
@@ -28,7 +31,9 @@ class ShareMember:
         self._election = election
         self._ttl = ttl
         self._lasting: LastingMember | None = None
-        self._states = follow_group(context, election.name, self._read, lambda state: state.roster.cursor)
+        self._states = follow_group(
+            context, election.name, self._read, lambda state: state.roster.cursor, _poll_s
+        )
         self._reading = asyncio.Lock()
         self._confirming = asyncio.Lock()
 
@@ -92,6 +97,10 @@ class ShareMember:
 
     def _value(self, report: WorkerReport) -> bytes:
         return member_value(self._election.candidate, encode_report(report))
+
+
+def _poll_s(state: ElectionState) -> float:
+    return max(POLL_S_MIN, len(state.queue) / POLLS_PER_S)
 
 
 def _cursor_of(roster: Roster) -> object:

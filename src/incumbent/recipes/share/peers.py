@@ -1,4 +1,4 @@
-"""PURE. Decides among which workers this one divides its list of keys.
+"""Decides among which workers this one divides its list of keys.
 
 Workers with different lists get different assignments, so each could leave a key to the other. That ends by itself when
 both have read the list again. It doesn't if one has an old list permanently, so such a worker is left out. Every key in any
