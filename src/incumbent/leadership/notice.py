@@ -31,6 +31,10 @@ class StopNotice:
     def is_given(self) -> bool:
         return self.is_final or self.given.is_set()
 
+    @property
+    def is_awaited(self) -> bool:
+        return True
+
     async def wait(self) -> None:
         await self.given.wait()
 
@@ -53,12 +57,17 @@ class Notice(StopNotice):
 
     heard = False  # the work has asked at least once, so a stop waits for it
     was_seen = False  # the work has been told to finish
+    checks_term = False  # whether `Term.handover_requested` raises once the term has ended
     reason = Reason.HANDED_OVER  # why the term ends if the work finishes after the notice
 
     def __init__(self, election: str, body: Body) -> None:
         super().__init__()
         self.election = election
         self.body = body
+
+    @property
+    def is_awaited(self) -> bool:
+        return self.heard and self.body.expects_progress
 
     def ask(self) -> bool:
         """Return whether the work should finish. It is called by that work, on any thread."""
@@ -109,13 +118,14 @@ class Stop:
 
     def announce(self) -> None:
         """Tell the present work that a request is likely to follow. Later terms aren't affected."""
-        for notice in self.awaited_notices():
-            notice.give_finally()
+        for notice in self._live_notices():
+            if notice.is_awaited:
+                notice.give_finally()
 
     def awaited_notices(self) -> list[Notice]:
         """Return those whose work has asked for them, apart from schedules that are between two runs."""
         of_terms = (notice for notice in self._live_notices() if isinstance(notice, Notice))
-        return [notice for notice in of_terms if notice.heard and notice.body.expects_progress]
+        return [notice for notice in of_terms if notice.is_awaited]
 
     def _live_notices(self) -> list[StopNotice]:
         notices = (reference() for reference in tuple(self._notices))

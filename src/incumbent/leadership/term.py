@@ -125,10 +125,14 @@ class Term:
     def handover_requested(self) -> bool:
         """Whether the work should finish soon, because of SIGTERM, a lifespan's shutdown, a handover or a drain.
 
-        It becomes False again if a handover fails, and is True once the term has ended. Only work that has read this
-        flag or called `wait_handover` gets a grace period in which to finish.
+        It becomes False again if a handover fails. Only work that has read this flag or called `wait_handover`
+        gets a grace period in which to finish.
+
+        In the work of a share's key, reading it also calls `check`.
         """
-        return self._notice.ask() or _has_ended(self._term_state)
+        if self._notice.checks_term:
+            self.check()
+        return self._notice.ask()
 
     async def wait_handover(self) -> None:
         """Wait until `handover_requested` is True."""
@@ -163,16 +167,9 @@ class Term:
 def raise_if_over(term: Term) -> None:
     """`Term.check` for our own recipes. Work that calls one of them once still counts as never checking."""
     term_state = term._term_state  # noqa: SLF001
-    if _has_ended(term_state):
+    if term_state.now_ns() >= term_state.until_ns and not term_state.remaining_ns():
+        term_state.tell()
         raise LeadershipLost(term_state.ended_for)
-
-
-def _has_ended(term_state: TermState) -> bool:
-    """If so, the work counts as told."""
-    if term_state.now_ns() < term_state.until_ns or term_state.remaining_ns():
-        return False
-    term_state.tell()
-    return True
 
 
 def was_told(term: Term) -> bool:

@@ -35,8 +35,8 @@ SHARES = (
     mutant(
         "work has no grace period",
         "recipes/share/key",
-        "notice_of(self._term).give_finally()",
-        "self._cut_off(self._term)",
+        "process_stop.grace_s, self._cut_off",
+        "0, self._cut_off",
         f"{SIMULATED}work_gets_the_grace_period_before_its_key_moves",
     ),
     mutant(
@@ -69,16 +69,16 @@ SHARES = (
     ),
     mutant(
         "a failed list removes the keys",
-        "recipes/share/worker",
-        "self._report_list_error(error)",
-        "self._report_list_error(error); self._listed = frozenset()",
+        "recipes/share/key_list",
+        "self._record(error)",
+        "self._record(error); self.keys = frozenset()",
         f"{SIMULATED}keys_come_and_go_and_the_last_list_outlasts_an_error",
     ),
     mutant(
-        "a worker with an old list is never left out",
-        "recipes/share/peers",
-        "if now_s - since_s >= self._patience_s:",
-        "if False:",
+        "keys that nobody takes are never adopted",
+        "recipes/share/orphans",
+        "return free & suspects",
+        "return set()",
         f"{SIMULATED}every_key_gets_an_owner_if_the_lists_differ_permanently",
     ),
     mutant(
@@ -97,9 +97,23 @@ SHARES = (
     ),
     mutant(
         "a loop on handover_requested outlasts its term",
-        "leadership/term",
-        "self._notice.ask() or _has_ended(self._term_state)",
-        "self._notice.ask()",
-        f"{CLIENT}handover_requested_is_true_once_the_term_has_ended",
+        "recipes/share/key",
+        "notice.checks_term = True",
+        "pass",
+        f"{SIMULATED}handover_requested_raises_after_a_loss",
+    ),
+    mutant(
+        "a key is forgotten while a worker still lists it",
+        "recipes/share/share",
+        "await self._until_lists_are_new(election.name)",
+        "pass",
+        f"{SIMULATED}a_forgotten_key_is_not_started_again",
+    ),
+    mutant(
+        "work begins while an inner lifespan stops",
+        "contrib/fastapi",
+        "await worker.run_async(work)\n            await task.between_terms()",
+        "await worker.run_async(work)",
+        f"{CLIENT}no_work_begins_while_an_inner_lifespan_stops",
     ),
 )

@@ -29,8 +29,10 @@ class SimulatedWorker:
 
     async def _list(self):
         keys = self._team.keys if self.keys is None else self.keys
-        if isinstance(keys, Exception):
+        if isinstance(keys, BaseException):
             raise keys
+        if isinstance(keys, asyncio.Event):
+            await keys.wait()
         return keys
 
     async def _run(self, name, work, options):

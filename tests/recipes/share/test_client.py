@@ -4,10 +4,12 @@ import asyncio
 import json
 import os
 import pickle
+import sys
 import threading
 import time
 from contextlib import contextmanager
 from enum import Enum
+from types import SimpleNamespace
 
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
@@ -21,11 +23,13 @@ from incumbent.dashboard.documents import read_page
 from incumbent.errors import EngineUnavailable, InvalidInput
 from incumbent.leadership.connect import context_of
 from incumbent.recipes.share import worker
-from incumbent.recipes.share.key_lists import keys_max
+from incumbent.recipes.share.names import keys_max
 from incumbent.voter.transport.access import AccessRule, rules_for
 from tests.examples import ROOT, blocks
 from tests.incidents.alerts import RULES
 from tests.servers.prometheus import fired_alerts
+
+pytestmark = pytest.mark.slow
 
 KEYS = ["a", "b/c", "d"]
 
@@ -217,7 +221,6 @@ def test_the_metrics_count_the_keys_under_one_label(url):
         collector.close()
 
 
-@pytest.mark.slow
 def test_the_alert_fires_for_failing_and_unowned_keys_and_not_for_a_healthy_share(url, tmp_path):
     registry = CollectorRegistry()
     collector = instrument(registry)
@@ -256,8 +259,10 @@ def test_the_guides_checkpoint_in_a_fenced_table_applies_each_item_once(url, tmp
 
     def items():
         with engine.connect() as connection:
-            return connection.scalars(text("select item from items where feed = 'a' order by rowid")).all()
+            return connection.scalars(text("select item from items order by rowid")).all()
 
+    with engine.connect() as connection:  # or the worker's commits would starve the reads
+        connection.execute(text("pragma journal_mode = wal"))
     failed = set()
     names = {"engine": engine, "process_batch": process_batch}
     exec(blocks(ROOT / "docs/guides/shares.md", "python")[1], names)
@@ -314,12 +319,49 @@ async def test_a_lifespan_takes_an_election_that_tells_whether_it_leads(client, 
         leader_lifespan(election, work, ttl=5)
 
 
-def test_handover_requested_is_true_once_the_term_has_ended(client):
-    election = client.election("e")
-    with pytest.raises(incumbent.LeadershipLost), election.campaign() as term:
-        assert not term.handover_requested
-        client.election("e").operations.evict(election.candidate, force=True)
-        until(lambda: term.handover_requested)
+async def test_no_work_begins_while_an_inner_lifespan_stops(client):
+    started = []
+
+    async def work(key, term):
+        started.append(key)
+        await term.wait_handover()
+
+    async def slow(term):
+        await term.wait_handover()
+        await asyncio.sleep(0.5)
+
+    election = client.election("slow")
+    async with share_lifespan(client.share("s", ["a"]), work)(None):
+        async with leader_lifespan(election, slow)(None):
+            await asyncio.to_thread(until, lambda: started and election.is_leader)
+        assert started == ["a"]
+        await asyncio.to_thread(until, lambda: len(started) == 2)
+
+
+async def test_an_invalid_list_fails_the_start_of_a_lifespan(client):
+    async def work(key, term): ...
+
+    with pytest.raises(InvalidInput, match="type int"):
+        async with share_lifespan(client.share("s", lambda: [1]), work)(None):
+            pass
+
+
+def test_djangos_connections_are_closed_in_each_thread(url, monkeypatch):
+    used = set()
+    closed = set()
+    connections = SimpleNamespace(close_all=lambda: closed.add(threading.current_thread()))
+    monkeypatch.setitem(sys.modules, "django.db", SimpleNamespace(connections=connections))
+    monkeypatch.setitem(
+        sys.modules, "django.conf", SimpleNamespace(settings=SimpleNamespace(configured=True))
+    )
+
+    def use(*_):
+        used.add(threading.current_thread())
+        return ["a"]
+
+    with working(url, use, use):
+        until(lambda: len(used) >= 2)
+    until(lambda: closed == used)
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from incumbent.recipes.share.key_lists import keys_max
+from incumbent.recipes.share.names import keys_max
 from tests.recipes.share.fleet import WorkerFleet
 from tests.servers.every import EVERY
 

@@ -45,6 +45,7 @@ async def never_finishes(key, term):
     await asyncio.Event().wait()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_no_key_has_two_owners_and_items_stay_in_order_under_partitions(seed):
     seen = simulate(under_partitions, seed=seed)
@@ -131,7 +132,7 @@ async def test_keys_come_and_go_and_the_last_list_outlasts_an_error(team, caplog
     team.keys = numbered(3, 14)
     before = await team.settle()
     assert before.keys() == set(team.keys)
-    for team.keys in OSError("down"), None, [1], numbered(0, 2001):
+    for team.keys in OSError("down"), asyncio.CancelledError(), None, [1], numbered(0, 2001):
         assert await team.settle() == before
         assert "can't be read on 2 workers" in (await team.why())["stale_keys"]
     assert "the last list stays" in caplog.text
@@ -167,13 +168,84 @@ async def test_no_key_pauses_while_a_new_list_spreads(team):
 
 @with_team
 async def test_every_key_gets_an_owner_if_the_lists_differ_permanently(team):
-    team.start("a", idle, keys=numbered(0, 20))
-    team.start("b", idle, keys=numbered(10, 30))
-    assert (await team.settle(30)).keys() == set(numbered(0, 30))
+    first = team.start("a", idle, keys=numbered(0, 20))
+    second = team.start("b", idle, keys=numbered(10, 30))
+    for number in range(10):  # they also keep changing
+        first.keys = [*numbered(0, 20), f"a{number}"]
+        second.keys = [*numbered(10, 30), f"b{number}"]
+        await team.settle(3)
+    assert team.owners.keys() >= set(numbered(0, 30))
+    await team.settle(20)
     team.calls.clear()
-    await team.settle(60)
+    await team.settle(20)
     assert not team.calls
     assert "different lists" in (await team.why())["stale_keys"]
+    first.keys = second.keys = numbered(0, 30)
+    await team.settle()
+    assert len(team.owners) == 30
+    assert (await team.why()).keys() == {"leads"}
+
+
+@with_team
+async def test_a_function_for_the_keys_that_hangs_is_reported_and_called_again(team):
+    worker = team.start("a", idle)
+    await team.settle()
+    worker.keys = asyncio.Event()
+    await team.settle(66)
+    assert "a (TimeoutError)" in (await team.why())["stale_keys"]
+    worker.keys = ["new"]
+    assert await team.settle(66) == {"new": "a"}
+
+
+@with_team
+async def test_handover_requested_raises_after_a_loss(team):
+    terms = []
+
+    async def work(key, term):
+        terms.append(term)
+        await idle(key, term)
+
+    worker = team.start("a", work)
+    await team.settle()
+    cut(worker.engine)
+    await team.settle(TTL_S)
+    with pytest.raises(LeadershipLost):
+        assert not terms[0].handover_requested
+
+
+@with_team
+async def test_work_that_always_fails_after_a_while_counts_as_failing(team):
+    async def work(key, term):
+        await asyncio.sleep(40)
+        raise TimeoutError
+
+    team.keys = ["k0"]
+    team.start("a", work)
+    await team.settle(170)
+    for _ in range(4):
+        assert "failing" in await team.why()
+        await team.settle(11)
+
+
+@with_team
+async def test_a_forgotten_key_is_not_started_again(team):
+    async def work(key, term):
+        await worker.share.checkpoint(key).set(term, "1")
+        raise ValueError("which releases the lock")
+
+    team.keys = ["k0"]
+    worker = team.start("a", work)
+    await team.settle(1)
+    share = Share(team.operator, "s", [])
+    with pytest.raises(LockTaken):
+        await share.forget("k0")
+    team.keys = OSError("down")
+    with pytest.raises(LockTaken):
+        await share.forget("k0")
+    team.keys = []
+    await share.forget("k0")
+    await team.settle(40)
+    assert await share.checkpoint("k0").get() is None
 
 
 @with_team
@@ -331,6 +403,7 @@ async def test_an_owner_without_its_lock_gets_no_grace_period(team):
     assert "k11" not in team.owners
 
 
+@pytest.mark.slow
 def test_the_requests_of_an_idle_share_do_not_grow_with_its_keys():
     def requests(key_count):
         async def story(sim):

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final, Generic, TypeVar
 
 from incumbent.leadership.hosts.body import BlockFailed, error_of
+from incumbent.leadership.hosts.thread_connections import closing_connections
 from incumbent.system import callbacks, native
 from incumbent.system.portal import Job, Outlasted, Portal, Work
 from incumbent.system.unmocked import daemon_thread
@@ -106,7 +107,12 @@ async def run_until_cancelled(
     The thread is a daemon, so that a standby that hangs doesn't keep Python from exiting.
     """
     stop = threading.Event()
-    call = _ThreadCall(portal, lambda: callbacks.call("standby", standby, stop), bool)
+
+    def wait() -> None:
+        with closing_connections():
+            callbacks.call("standby", standby, stop)
+
+    call = _ThreadCall(portal, wait, bool)
     call.outlasted.on_cancelled = lambda: here.thread.dispatch(stop.set)
     await _run_beside(here, "standby", call)
 

@@ -104,7 +104,7 @@ class ShareStatus:
             names = _listed((f"{worker.name} ({worker.report.list_error})" for worker in failed), len(failed))
             text = f"The list of keys can't be read on {_counted(len(failed), 'worker')}{names}. Read their logs."
             yield Statement(StatementCode.STALE_KEYS, text)
-        elif any(worker.report.disagrees for worker in self.workers):
+        elif any(worker.report.adopted for worker in self.workers):
             text = "The workers have different lists of keys, so the load may be uneven. Pass the same keys to all."
             yield Statement(StatementCode.STALE_KEYS, text)
 

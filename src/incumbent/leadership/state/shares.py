@@ -24,8 +24,10 @@ class WorkerReport(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     """A hash of that list."""
     list_error: str = ""
     """The type of the exception with which the last call of `keys` failed, or an empty string."""
-    disagrees: bool = False
-    """Whether another worker has had a different list for a long time."""
+    lag_s: int = 0
+    """How long a change can take to reach its list."""
+    adopted: int = 0
+    """The number of keys that it only has because the workers' lists differ."""
     is_stopping: bool = False
     """Whether it takes no more keys, because it is shutting down or has seen its drain."""
     owned: int = 0

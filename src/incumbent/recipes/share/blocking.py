@@ -12,10 +12,12 @@ from incumbent.leadership.blocking.shared_campaign import SharedCampaign
 from incumbent.leadership.campaign.shutdown import DefaultSigterm
 from incumbent.leadership.campaign.work import check_arguments
 from incumbent.leadership.hosts.calling_thread import CallingThread, in_new_thread
+from incumbent.leadership.hosts.thread_connections import closing_connections
 from incumbent.leadership.term import Term
 from incumbent.recipes.blocking import BlockingRecipe, LeaderValue
 from incumbent.recipes.share import share
-from incumbent.recipes.share.share import CHECKPOINT, FORGET_S, REFRESH_S, Keys, KeyWork, ShareHost
+from incumbent.recipes.share.key_list import Keys
+from incumbent.recipes.share.share import CHECKPOINT, FORGET_S, REFRESH_S, KeyWork, ShareHost
 from incumbent.system import callbacks
 
 __all__ = ["Share"]
@@ -51,7 +53,7 @@ class Share(BlockingRecipe[share.Share]):
         `work` must return once ``term.handover_requested`` is True, because its key can't move while it runs.
         See `incumbent.recipes.Share.run` for the rest.
 
-        This blocks until SIGTERM, Ctrl-C, or another thread closes the client.
+        This blocks until SIGTERM or Ctrl-C. It raises `EngineUnavailable` if another thread closes the client.
         """
         reject_async(work)
         check_arguments(work, "key", "term")
@@ -61,7 +63,7 @@ class Share(BlockingRecipe[share.Share]):
             )
 
         def marked(key: str, term: Term) -> None:
-            with term.in_this_thread():
+            with closing_connections(), term.in_this_thread():
                 callbacks.call("work", work, key, term)
 
         async def run(inner: share.Share, here: CallingThread) -> None:

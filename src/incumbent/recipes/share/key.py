@@ -15,7 +15,7 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.hosts.body import ERROR_CHARS_MAX, BlockFailed, Body
 from incumbent.leadership.notice import process_stop
 from incumbent.leadership.reasons import Reason
-from incumbent.leadership.term import Term, body_of, notice_of
+from incumbent.leadership.term import Term, body_of, notice_of, raise_if_over
 from incumbent.recipes.tasks import wait_at_most
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task
@@ -27,8 +27,11 @@ logger = get_logger(__name__)
 RESTART_S_MIN: Final = 0.25
 RESTART_S_MAX: Final = 30.0
 """The pause before a key's work starts again doubles each time. It is short again after work that has lasted this long."""
-FAILING_AFTER: Final = 2
+FAILING_AFTER: Final = 3
 """A key counts as failing after this many exceptions in a row."""
+RECOVERED_S_MIN: Final = 30.0
+RECOVERED_S_MAX: Final = 300.0
+"""It has recovered once its work has lasted twice as long as before the last exception, but within these limits."""
 STUCK_CHECK_S: Final = 0.1
 
 
@@ -69,6 +72,7 @@ class SharedKey:
         self._runner = runner
         self._backoff = Backoff(context.environment.rng, min_s=RESTART_S_MIN, max_s=RESTART_S_MAX)
         self._failures = 0
+        self._recovered_s = RECOVERED_S_MIN
         self._began_s = 0.0  # when the work was last called
         self._term: Term | None = None  # while its work is being called
         self._body: Body | None = None  # of the last term, whose threads can outlast that
@@ -81,7 +85,7 @@ class SharedKey:
     def state(self) -> KeyState:
         if self._is_stuck:
             return KeyState.STUCK
-        if self._failures >= FAILING_AFTER and not self._is_steady:
+        if self._failures >= FAILING_AFTER and self._working_s < self._recovered_s:
             return KeyState.FAILING
         return KeyState.WAITING if self._term is None else KeyState.OWNED
 
@@ -110,9 +114,11 @@ class SharedKey:
         self._stop_work()
 
     def abandon(self) -> None:
-        """Only stop waiting for the key, because the end of the process or the lifespan stops its work."""
+        """Like `release`, but the end of the process or the lifespan limits the time."""
         self._unwanted.set()
         self._withdraw_offer()
+        if self._term is not None:
+            notice_of(self._term).give_finally()
 
     def end(self) -> None:
         """End the term now. Its lock is released once the work has stopped."""
@@ -159,11 +165,15 @@ class SharedKey:
             return
         self._term = term
         self._body = body_of(term)
+        notice = notice_of(term)
+        # The usual loop only reads that flag, so it must end after a loss, and skip what follows a handover.
+        notice.checks_term = True
         try:
-            while not term.handover_requested:
+            while not notice.ask():
+                raise_if_over(term)
                 await self._work(term)
                 self._failures = 0
-                await wait_at_most(self._backoff.next_s(), term.wait_handover())
+                await wait_at_most(self._backoff.next_s(), notice.wait())
         finally:
             self._term = None
             self._withdraw_offer()
@@ -176,13 +186,16 @@ class SharedKey:
         try:
             await self._runner.work(self.name, term)
         finally:
-            if self._is_steady:
-                self._failures = 0
+            working_s = self._working_s
+            if working_s >= RESTART_S_MAX:
                 self._backoff.reset()
+            if working_s >= self._recovered_s:
+                self._failures = 0
+            self._recovered_s = min(max(2 * working_s, RECOVERED_S_MIN), RECOVERED_S_MAX)
 
     @property
-    def _is_steady(self) -> bool:
-        return self._term is not None and self._context.engine_status.now_s() - self._began_s >= RESTART_S_MAX
+    def _working_s(self) -> float:
+        return 0.0 if self._term is None else self._context.engine_status.now_s() - self._began_s
 
     async def _hand_over(self, term: Term) -> None:
         with suppress(EngineUnavailable):  # the cluster is closed, which ends the term

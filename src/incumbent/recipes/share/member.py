@@ -1,7 +1,9 @@
 """A worker's requests to the engine, apart from its campaigns. They run on the cluster's event loop."""
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Final
 
 from incumbent.engines.api import Member, Roster
@@ -11,8 +13,8 @@ from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.leadership.election import Election
 from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.state.member_value import member_value
-from incumbent.leadership.state.shares import WorkerReport, encode_report
-from incumbent.leadership.watch import follow_group
+from incumbent.leadership.state.shares import WorkerReport, encode_report, key_group
+from incumbent.leadership.watch import follow_group, read_or_give_up
 from incumbent.recipes.lasting_member import LastingMember
 from incumbent.system.unmocked import sleep
 
@@ -91,6 +93,18 @@ class ShareMember:
                     return False
                 if len(members) > 1:
                     return True
+
+    async def find_free(self, keys: Sequence[str]) -> set[str]:
+        """Return the keys that nobody holds or waits for. It stops at the first error."""
+        free = set[str]()
+        for key in keys:
+            group = key_group(self._election.name, key)
+            roster = await read_or_give_up(self._context, group, partial(self._context.engine.roster, group))
+            if roster is None:
+                break
+            if not roster.members:
+                free.add(key)
+        return free
 
     async def _read(self) -> ElectionState:
         return await self._context.read_election(self._election.name)

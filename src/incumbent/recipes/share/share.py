@@ -1,7 +1,6 @@
 """The `Share` of an async cluster, and the parts that it has in common with a client's."""
 
-import inspect
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -18,22 +17,23 @@ from incumbent.leadership.campaign.work import LeaderWork, check_arguments, chec
 from incumbent.leadership.campaign.work_campaign import WorkCampaign
 from incumbent.leadership.connect import Cluster, checked_ttl, context_of
 from incumbent.leadership.election import Contender, Election, run_campaigns, try_run
-from incumbent.leadership.state.shares import key_group, share_group
+from incumbent.leadership.state.queue import queue_of
+from incumbent.leadership.state.shares import WorkerReport, key_group, read_report, share_group
 from incumbent.leadership.term import Term
 from incumbent.recipes.leader_value import VALUE_CELLS, LeaderValue
-from incumbent.recipes.share.key_lists import (
+from incumbent.recipes.share.key_list import KeyList, Keys
+from incumbent.recipes.share.member import ShareMember
+from incumbent.recipes.share.names import (
     KEYS_MAX,
     checked_key,
     checked_keys,
     checked_share_name,
-    keys_max,
 )
-from incumbent.recipes.share.member import ShareMember
-from incumbent.recipes.share.worker import CallOnCluster, ShareWorker
+from incumbent.recipes.share.worker import REPORT_EVERY_S, CallOnCluster, ShareWorker
 from incumbent.system import callbacks
 from incumbent.system.threads import in_thread
+from incumbent.system.unmocked import sleep
 
-type Keys = Collection[str] | Callable[[], Iterable[str]] | Callable[[], Awaitable[Iterable[str]]]
 type KeyWork = Callable[[str, Term], Awaitable[object]]
 
 CHECKPOINT: Final = "checkpoint"
@@ -79,7 +79,7 @@ class Share:
         cluster: The cluster object from `incumbent.connect`.
         name: The share's name, which is the same in all its workers. It can't contain a slash.
         keys: A collection of strings, which is copied, or a function that returns the current ones. The function can
-            be async, and otherwise runs in a separate thread. If it raises, the last list stays.
+            be async, and otherwise runs in a separate thread. If it raises or takes over a minute, the last list stays.
         refresh: The time between two calls of that function.
         candidate: The name under which other processes see this worker. The default is unique for each start of a process.
         fenced: Pass True if every resource checks fencing tokens. This removes the one-second release delay after a
@@ -114,7 +114,7 @@ class Share:
 
         When a key moves or is removed, ``term.handover_requested`` becomes True, and its work has 8 seconds to
         return before it is cancelled. That also applies when this call is cancelled, and after SIGTERM. If the
-        term is lost, the work is cancelled immediately.
+        term is lost, the work is cancelled immediately, and that flag raises `LeadershipLost`.
 
         Work that returns or raises is called again, after a pause that grows to 30 seconds. An exception is
         logged, and the next call gets a new term.
@@ -133,10 +133,10 @@ class Share:
     async def forget(self, key: str, *, timeout: Duration = FORGET_S) -> None:
         """Delete the checkpoint of a key that you have removed from the list. Any process can call this.
 
-        It first waits until the key's work has ended.
+        It waits until the key's work has ended, and then for about `refresh`, so that no worker starts the key again.
 
         Raises:
-            LockTaken: The key still has an owner after `timeout`.
+            LockTaken: The key still has an owner after `timeout`, or a worker may still list it. Nothing was deleted.
             EngineUnavailable: The engine is unreachable.
         """
         context = self._context
@@ -145,11 +145,26 @@ class Share:
         wait = TimedWait(timeout, taken_error=partial(LockTaken, election.name))
         async with try_run(Contender(election, lock_rules(history=False)), wait) as term:
             assert term is not None
+            await self._until_lists_are_new(election.name)
             await self.checkpoint(key).delete(term)
             deleted = await context.ask(lambda: context.engine.read_cell(election.name, cell))
         if isinstance(engine := context.engine, ListingEngine):
             # The cell's version would stay permanently. This does nothing if the key is in use again.
             await context.ask(lambda: engine.prune_group(election.name, {cell: deleted.version}))
+
+    async def _until_lists_are_new(self, group: str) -> None:
+        """A worker with an older list could take the key again, and start from the beginning. Raises LockTaken."""
+        context = self._context
+
+        async def read_reports() -> list[WorkerReport]:
+            roster = await context.ask(lambda: context.engine.roster(self._group.name))
+            return [read_report(entry.value) or WorkerReport() for entry in queue_of(roster)]
+
+        if reports := await read_reports():
+            await sleep(max(report.lag_s for report in reports) + REPORT_EVERY_S)
+        waiters = (await context.ask(lambda: context.engine.roster(group))).members[1:]
+        if waiters or any(report.list_error for report in await read_reports()):
+            raise LockTaken(group)
 
     async def _run(self, work: KeyWork, host: ShareHost) -> None:
         member = ShareMember(self._context, self._group, self._ttl)
@@ -157,29 +172,22 @@ class Share:
             self._context,
             member,
             _KeyCampaigns(self._election_of, member, work, host),
+            self._new_list(host),
             group=self._group.name,
             candidate=self._group.candidate,
-            read_keys=partial(self._read_keys, host),
-            refresh_s=self._refresh_s,
             call=host.call,
         )
         await worker.run()
 
-    async def _read_keys(self, host: ShareHost) -> frozenset[str]:
-        count_max = keys_max(self._context.url)
-        function = self._keys
-        if not callable(function):
-            return checked_keys(function, count_max)
-
-        def read() -> object:
-            """A query set or a generator can block too, so it is consumed in the thread."""
-            result = function()
-            if callbacks.is_pending(result) and not host.is_blocking:
-                return result
-            return checked_keys(callbacks.finished("keys", result), count_max)
-
-        found = function() if inspect.iscoroutinefunction(function) else await host.in_thread(read)
-        return checked_keys(await callbacks.awaited(found), count_max)
+    def _new_list(self, host: ShareHost) -> KeyList:
+        return KeyList(
+            self._context,
+            self._group.name,
+            self._keys,
+            refresh_s=self._refresh_s,
+            in_thread=host.in_thread,
+            may_await=not host.is_blocking,
+        )
 
     def _election_of(self, key: str) -> Election:
         group = self._group

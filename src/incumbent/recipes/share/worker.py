@@ -2,33 +2,30 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Coroutine
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
-from incumbent.errors import EngineUnavailable, InvalidInput
+from incumbent.errors import EngineUnavailable
 from incumbent.leadership.campaign.shutdown import CLEAN_UP_S, POLL_S, StoppableRun
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.hosts.body import ERROR_CHARS_MAX
 from incumbent.leadership.notice import StopNotice, process_stop
 from incumbent.leadership.reports.instruments import ShareReports
 from incumbent.leadership.state.control import is_drained
 from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.state.shares import KEYS_NAMED_MAX, WorkerReport
-from incumbent.recipes.share.assignment import assign, digest
+from incumbent.recipes.share.assignment import assign
+from incumbent.recipes.share.fleet import ShareFleet, fleet_of
 from incumbent.recipes.share.key import KeyRunner, KeyState, SharedKey
+from incumbent.recipes.share.key_list import KeyList
 from incumbent.recipes.share.member import ShareMember
-from incumbent.recipes.share.peers import SharePeers
+from incumbent.recipes.share.orphans import OrphanSearch
 from incumbent.recipes.tasks import first_end, wait_at_most
+from incumbent.system.tasks import start_task
 from incumbent.system.unmocked import sleep
-from incumbent.text import get_logger
-
-logger = get_logger(__name__)
 
 REPORT_EVERY_S: Final = 1.0
 """A worker publishes its report at most this often, because every other worker then reads the group."""
-PATIENCE_REFRESHES: Final = 3
-"""A worker is left out once it has kept a different list for this many refreshes and reports."""
 
 
 class CallOnCluster(Protocol):
@@ -45,11 +42,10 @@ class ShareWorker:
         context: ClientContext,
         member: ShareMember,
         runner: KeyRunner,
+        key_list: KeyList,
         *,
         group: str,
         candidate: str,
-        read_keys: Callable[[], Awaitable[frozenset[str]]],
-        refresh_s: float,
         call: CallOnCluster,
     ) -> None:
         self._context = context
@@ -57,15 +53,11 @@ class ShareWorker:
         self._runner = runner
         self._group = group
         self._candidate = candidate
-        self._read_keys = read_keys
-        self._refresh_s = refresh_s
+        self._list = key_list
         self._call = call
-        self._peers = SharePeers(PATIENCE_REFRESHES * (refresh_s + REPORT_EVERY_S))
         self._keys = dict[str, SharedKey]()
-        self._listed = frozenset[str]()
-        self._digest = ""  # of that list, once there is one
-        self._list_error = ""
-        self._disagrees = False
+        self._adopted = set[str]()
+        self._fleet = ShareFleet({}, None)
         self._state: ElectionState | None = None
         self._assignment: tuple[object, dict[str, set[str]]] = (None, {})  # with its arguments
         self._changed = asyncio.Event()
@@ -76,12 +68,11 @@ class ShareWorker:
         self._instruments = ShareReports(group)
 
     async def run(self) -> None:
-        """Work until cancelled, and then give the keys' work its grace period."""
+        """Work until cancelled or told by a lifespan, and then give the keys' work its grace period."""
         self._stop.follow_stops()
         try:
             stoppable = StoppableRun(self._context, self._group, exits=False, one_off=False)
             await stoppable.run(self._take_part())
-            await asyncio.Event().wait()  # a lifespan is stopping, and cancels this next
         finally:
             await self._end_keys()
 
@@ -94,10 +85,11 @@ class ShareWorker:
             return tuple(key.name for key in by_state[state][:KEYS_NAMED_MAX])
 
         return WorkerReport(
-            listed=len(self._listed),
-            digest=self._digest,
-            list_error=self._list_error,
-            disagrees=self._disagrees,
+            listed=len(self._list.keys),
+            digest=self._list.digest,
+            list_error=self._list.error,
+            lag_s=self._list.lag_s,
+            adopted=len(self._adopted),
             is_stopping=self._is_leaving or self._is_drained,
             owned=len(by_state[KeyState.OWNED]),
             failing=len(by_state[KeyState.FAILING]),
@@ -112,18 +104,23 @@ class ShareWorker:
         try:
             await first_end(self._follow(), self._stop.wait())
         finally:
-            with suppress(EngineUnavailable):  # the client is closed, and has ended its session
-                await self._leave()
+            await self._leave()
 
     async def _follow(self) -> None:
         # Without a list it would be assigned keys that it can't start.
-        await self._refresh()
-        while not self._digest and not self._context.closed:
+        await self._list.refresh()
+        while not self._list.digest and not self._context.closed:
             self._instruments.tell(self.report())
-            await sleep(self._refresh_s)
-            await self._refresh()
+            await sleep(self._list.refresh_s)
+            await self._list.refresh()
         await self._call(self._member.join(self.report()))
-        await first_end(self._follow_workers(), self._follow_keys(), self._balance(), self._publish())
+        await first_end(
+            self._follow_workers(),
+            self._follow_keys(),
+            self._balance(),
+            self._adopt_orphans(),
+            self._publish(),
+        )
 
     async def _leave(self) -> None:
         """Its report makes the next owners queue up. It stays in the group meanwhile, so that operators see its work."""
@@ -135,14 +132,21 @@ class ShareWorker:
                 key.release()
         try:
             if self._is_working():
-                await wait_at_most(
-                    process_stop.grace_s + CLEAN_UP_S, first_end(self._publish(), self._finish())
-                )
+                await wait_at_most(process_stop.grace_s + CLEAN_UP_S, self._finish_keys())
         finally:
-            self._instruments.tell(WorkerReport(listed=len(self._listed)))
+            self._instruments.tell(WorkerReport(listed=len(self._list.keys), list_error=self._list.error))
+            # A lifespan can cancel this task now, and a member that stayed would be assigned keys.
+            await asyncio.shield(start_task(self._leave_group()))
+
+    async def _leave_group(self) -> None:
+        with suppress(EngineUnavailable):  # the client is closed, and has ended its session
             await self._call(self._member.leave())
 
-    async def _finish(self) -> None:
+    async def _finish_keys(self) -> None:
+        with suppress(EngineUnavailable):  # the client is closed, which has ended the terms
+            await first_end(self._publish(), self._until_idle())
+
+    async def _until_idle(self) -> None:
         while self._is_working():
             await sleep(POLL_S)
 
@@ -171,32 +175,10 @@ class ShareWorker:
     async def _follow_keys(self) -> None:
         """All workers also read the list when one joins or leaves, because that is when they have to agree."""
         while True:
-            await wait_at_most(self._refresh_s, self._workers_changed.wait())
+            await wait_at_most(self._list.refresh_s, self._workers_changed.wait())
             self._workers_changed.clear()
-            await self._refresh()
+            await self._list.refresh()
             self._changed.set()
-
-    async def _refresh(self) -> None:
-        try:
-            listed = await self._read_keys()
-        except Exception as error:
-            if isinstance(error, InvalidInput) and not self._digest:
-                raise
-            self._report_list_error(error)
-            return
-        self._list_error = ""
-        if listed != self._listed or not self._digest:
-            self._listed = listed
-            self._digest = digest(listed)
-
-    def _report_list_error(self, error: Exception) -> None:
-        effect = "the last list stays" if self._digest else "this worker waits for it"
-        kind = type(error).__name__[:ERROR_CHARS_MAX]
-        traceback = None if kind == self._list_error else error
-        logger.error(
-            "%s: cannot get the list of keys, so %s: %r", self._group, effect, error, exc_info=traceback
-        )
-        self._list_error = kind
 
     async def _publish(self) -> None:
         """The metrics have their own loop, because an outage delays the engine's copy."""
@@ -225,37 +207,56 @@ class ShareWorker:
                 self._apply(self._state)
 
     def _apply(self, state: ElectionState) -> None:
-        wanted = self._wanted_keys(state)
+        self._fleet = fleet_of(state, self._member.id)
         self._is_drained = is_drained(self._candidate, state.control)
+        assigned = self._assigned_keys()
+        self._adopted -= assigned
         for name, key in self._keys.items():
-            if name in wanted:
+            if name in assigned:
                 key.want()
-            elif self._is_drained or name not in self._listed:
+            elif self._is_drained or name not in self._list.keys:
                 key.release()
-            else:
+            elif name not in self._adopted or key.state is not KeyState.WAITING:
                 key.offer()
-        for name in sorted(wanted - self._keys.keys()):
+        for name in sorted(assigned - self._keys.keys()):
             self._start(name)
 
-    def _wanted_keys(self, state: ElectionState) -> set[str]:
-        fleet = self._peers.fleet(
-            state.queue,
-            state.control,
-            own_id=self._member.id,
-            own_digest=self._digest,
-            now_s=self._context.engine_status.now_s(),
-        )
-        self._disagrees = fleet.disagrees
-        if fleet.own is None or state.control.paused is not None:
+    def _assigned_keys(self) -> set[str]:
+        fleet = self._fleet
+        if fleet.own is None:
             return set()
-        arguments = (self._digest, fleet.workers)
+        arguments = (self._list.digest, set(fleet.workers))
         if arguments != self._assignment[0]:
-            self._assignment = (arguments, assign(self._listed, fleet.workers))
+            self._assignment = (arguments, assign(self._list.keys, fleet.workers))
         return self._assignment[1][fleet.own]
+
+    async def _adopt_orphans(self) -> None:
+        search = OrphanSearch(lambda keys: self._call(self._member.find_free(keys)))
+        while True:
+            lags_s = (report.lag_s for report in self._fleet.workers.values())
+            await sleep(max(lags_s, default=0) + REPORT_EVERY_S)
+            for name in self._adopted:
+                self._keys[name].offer()  # if it still waits, another worker was faster
+            if not self._may_have_orphans():
+                search.interrupt()
+                continue
+            orphans = await search.round(self._unclaimed_keys())
+            if self._may_have_orphans():
+                for name in sorted(orphans & self._unclaimed_keys()):
+                    self._adopted.add(name)
+                    self._start(name)
+
+    def _may_have_orphans(self) -> bool:
+        reports = self._fleet.workers.values()
+        return self._fleet.own is not None and any(report.digest != self._list.digest for report in reports)
+
+    def _unclaimed_keys(self) -> frozenset[str]:
+        return self._list.keys.difference(self._keys)
 
     def _start(self, name: str) -> None:
         def forget(_task: object) -> None:
             del self._keys[name]
+            self._adopted.discard(name)
             self._changed.set()  # it may be wanted again
 
         key = SharedKey(self._context, self._group, name, self._runner)

@@ -1,4 +1,4 @@
-"""Checks the list of keys that a program passes to a share."""
+"""Checks the name and the keys that a program passes to a share."""
 
 from collections.abc import Iterable
 from itertools import islice
