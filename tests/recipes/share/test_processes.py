@@ -12,7 +12,7 @@ from incumbent.recipes.share.names import keys_max
 from tests.recipes.share.fleet import WorkerFleet
 from tests.servers.every import EVERY
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
 def numbered(first, end):
