@@ -1,5 +1,6 @@
 """The work of `incumbent check` for each event doesn't depend on the length of the history."""
 
+import io
 import json
 import sys
 
@@ -7,6 +8,7 @@ import pytest
 
 from incumbent.check import history
 from incumbent.check.leadership import judge
+from incumbent.cli import main
 from incumbent.dashboard.report import render_report
 
 
@@ -41,3 +43,10 @@ def executed_lines(terms, names):
 @pytest.mark.parametrize("names", [1, 1000])
 def test_ten_times_the_terms_take_ten_times_the_steps(names):
     assert executed_lines(300, names) < 11 * executed_lines(30, names)
+
+
+def test_too_much_on_standard_input_is_rejected_instead_of_cut_off(monkeypatch, capsys):
+    monkeypatch.setattr("incumbent.cli.check.command.HISTORY_BYTES_MAX", 1024)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"\n" * 1025)))
+    assert main(["check", "-"]) == 2
+    assert "standard input is larger than 1 KiB" in capsys.readouterr().err

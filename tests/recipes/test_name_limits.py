@@ -4,13 +4,24 @@ import pytest
 
 import incumbent
 from incumbent.errors import InvalidInput
-from incumbent.recipes import LeaderValue, Lock, Membership, Schedule, Semaphore, Sequence
+from incumbent.recipes import (
+    CacheRing,
+    LeaderValue,
+    Lock,
+    Membership,
+    Partitions,
+    Schedule,
+    Semaphore,
+    Sequence,
+)
 
 RECIPES = {
     "lock": (1019, Lock),
     "semaphore": (1008, lambda cluster, name: Semaphore(cluster, name, 128)),
     "schedule": (1015, lambda cluster, name: Schedule(cluster, name, every="1h")),
     "membership": (1013, Membership),
+    "cache": (1013, lambda cluster, name: CacheRing(cluster, name, node="a", address="127.0.0.1:1")),
+    "partitions": (1013, lambda cluster, name: Partitions(cluster, name, node="a", partitions=1)),
     "sequence": (1005, lambda cluster, name: Sequence(cluster, "e", name)),
     "value": (1008, lambda cluster, name: LeaderValue(cluster, "e", name)),
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import os
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -30,13 +31,22 @@ def read_text(field: str, path: str | os.PathLike[str], *, bytes_max: int) -> st
         raise InvalidInput(
             field, f"{path} cannot be read: {error.strerror}", "specify a file that this user can read"
         ) from error
+    return _limited_text(field, data, str(path), bytes_max)
+
+
+def read_standard_input(field: str, *, bytes_max: int) -> str:
+    """Like `read_text`."""
+    return _limited_text(field, sys.stdin.buffer.read(bytes_max + 1), "standard input", bytes_max)
+
+
+def _limited_text(field: str, data: bytes, source: str, bytes_max: int) -> str:
     if len(data) > bytes_max:
         raise InvalidInput(
             field,
-            f"{path} is larger than {bytes_max >> 10} KiB",
+            f"{source} is larger than {bytes_max >> 10} KiB",
             "check that this is the right file, or make it smaller",
         )
-    return decoded(field, data, str(path))
+    return decoded(field, data, source)
 
 
 def decoded(field: str, data: bytes, source: str) -> str:

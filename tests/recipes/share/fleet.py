@@ -85,12 +85,12 @@ class WorkerFleet:
             key: step.worker for key, step in last.items() if step.kind == "item" and step.at_s >= since_s
         }
 
-    def until_divided(self, workers, *, is_idle=False):
+    def until_divided(self, workers, *, is_idle=False, within_s=WAIT_S):
         """Wait until exactly the listed keys work, each on the worker that it is assigned to."""
         since_s = 0.0 if is_idle else time.monotonic()
         assigned = assign(self.keys, [f"0 {worker}" for worker in workers])
         expected = {key: worker.removeprefix("0 ") for worker, keys in assigned.items() for key in keys}
-        deadline_s = time.monotonic() + WAIT_S
+        deadline_s = time.monotonic() + within_s
         while (owners := self.owners(since_s)) != expected:
             assert time.monotonic() < deadline_s, (Counter(owners.values()), Counter(expected.values()))
             time.sleep(0.1)

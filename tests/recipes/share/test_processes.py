@@ -52,22 +52,22 @@ def test_items_stay_in_order_while_workers_and_keys_change(engine, tmp_path):
 
 @pytest.mark.parametrize("engine", EVERY)
 def test_a_kill_a_stop_and_a_drain_do_not_wait_for_the_ttl(engine, tmp_path):
-    """The TTL is longer than the test waits."""
+    """The TTL is near ZooKeeper's limit. No session expires within two thirds of it."""
     (tmp_path / "server").mkdir()
-    with EVERY[engine](tmp_path / "server") as url, WorkerFleet(url, tmp_path, ttl_s=300) as fleet:
+    with EVERY[engine](tmp_path / "server") as url, WorkerFleet(url, tmp_path, ttl_s=38) as fleet:
         fleet.set_keys(numbered(0, 12))
         for name, work in zip("abcd", ["follow", "follow_async"] * 2, strict=True):
             fleet.start(name, work)
         fleet.until_divided("abcd")
         fleet.kill("a")
-        fleet.until_divided("bcd")
+        fleet.until_divided("bcd", within_s=20)
         fleet.terminate("b")
-        fleet.until_divided("cd")
+        fleet.until_divided("cd", within_s=20)
 
-        drain = [sys.executable, "-m", "incumbent", "drain", url, "share/feeds", "c", "--wait", "60"]
+        drain = [sys.executable, "-m", "incumbent", "drain", url, "share/feeds", "c", "--wait", "20"]
         subprocess.run(drain, check=True, timeout=90)
         drained_s = time.monotonic()
-        fleet.until_divided("d")
+        fleet.until_divided("d", within_s=20)
     assert not [step for step in fleet.steps() if step.worker == "c" and step.at_s > drained_s]
     fleet.check_no_overlap()
     fleet.check_items()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -14,7 +13,7 @@ from incumbent.check.leadership import ElectionFault, ElectionJudgement, Electio
 from incumbent.dashboard.report import render_report
 from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
-from incumbent.system.textfile import decoded, read_text
+from incumbent.system.textfile import read_standard_input, read_text
 from incumbent.text import join_lines
 
 HISTORY_BYTES_MAX: Final = 1024 * 1024 * 1024
@@ -62,8 +61,7 @@ def _write_html(path: Path, page: str) -> None:
 
 def _read(path: str) -> tuple[str, Sequence[str]]:
     if path == "-":
-        data = sys.stdin.buffer.read(HISTORY_BYTES_MAX)
-        return "standard input", decoded("HISTORY", data, "standard input").split("\n")
+        return "standard input", read_standard_input("HISTORY", bytes_max=HISTORY_BYTES_MAX).split("\n")
     return path, read_text("HISTORY", path, bytes_max=HISTORY_BYTES_MAX).split("\n")
 
 

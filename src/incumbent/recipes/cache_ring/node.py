@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from incumbent.engines.api import Roster
+from incumbent.engines.inputs import prefixed_name
 from incumbent.errors import InvalidInput, MemberGone, NotOwner
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.state.member_value import member_value, read_member
@@ -116,7 +117,7 @@ class CacheRing:
         self._member: LastingMember | None = None
         self._encoded = (self.view, encode_slots(self.view))  # for clients that are refused
         self._changed = asyncio.Event()  # set and replaced with each view
-        self._group = f"membership/{name}"
+        self._group = prefixed_name("membership/", name)
         self._cluster = NodeCluster(cluster, self._attach)
         cluster.election(self._group, candidate=node)  # checks the names
 

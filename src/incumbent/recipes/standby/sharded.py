@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from incumbent.engines.api import CellWrite, Engine
+from incumbent.engines.inputs import prefixed_name
 from incumbent.errors import InvalidInput, VersionConflict
 from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.connect import Cluster, context_of
@@ -77,6 +78,7 @@ class ShardedStandby:
         **options: Any,
     ) -> None:
         names, nodes = shard_names(name, shards), sorted(set(nodes))
+        prefixed_name("standby/", name, names[-1].removeprefix(name))  # checks the longest name
         if node not in nodes or len(nodes) > REPLICAS_MAX:
             raise InvalidInput("nodes", f"is {nodes}", f"list up to {REPLICAS_MAX} names, including {node!r}")
         if minimum > len(nodes):

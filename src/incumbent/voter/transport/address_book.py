@@ -77,7 +77,7 @@ def _read(path: Path) -> dict[str, Address]:
         }
     except FileNotFoundError:
         return {}
-    except (OSError, ValueError, TypeError, AttributeError) as error:
+    except (OSError, ValueError, TypeError, AttributeError, RecursionError) as error:
         logger.warning(
             "%s cannot be read (%s); the addresses will be learned from the other nodes", path, error
         )
