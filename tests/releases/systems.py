@@ -6,6 +6,7 @@ The `start_*` functions are for a worker, and what they start runs until the wor
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
 import time
 from contextlib import aclosing, closing
@@ -23,6 +24,8 @@ from tests.releases.workloads import KEYS, connect
 
 PARTITIONS = 4
 running = {}
+REPEATED = {"idempotent": True} if "idempotent" in inspect.signature(PartitionClient.ask).parameters else {}
+"""For `ask`. Up to release 0.8.0, every request is repeated."""
 
 
 def engine(directory):
@@ -127,7 +130,7 @@ async def append(addresses, text):
     """Append a record to every partition, and return each partition's epoch, records and leader."""
     async with asyncio.timeout(WAIT_S), PartitionClient("topic", addresses) as client:
         return [
-            json.loads(await client.ask(n, f"{text} {n}".encode())) | {"leader": client.table.at(n).leader}
+            json.loads(await client.ask(n, f"{text} {n}".encode(), **REPEATED)) | {"leader": client.table.at(n).leader}
             for n in range(PARTITIONS)
         ]
 

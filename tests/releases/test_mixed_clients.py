@@ -36,7 +36,7 @@ async def write(letter):
     texts = set()
     async with asyncio.timeout(WAIT_S):
         for number in range(systems.PARTITIONS):
-            response = json.loads(await clients["log"].ask(number, letter.encode()))
+            response = json.loads(await clients["log"].ask(number, letter.encode(), **systems.REPEATED))
             texts.add("".join(record for _, record in response["records"]))
         for key in extensions.SHARDED_KEYS:
             (text,) = await clients["standby"].send(key, letter.encode())

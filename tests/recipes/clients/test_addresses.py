@@ -179,8 +179,8 @@ class LogClient(PartitionClient):
         """Add a record to each partition, and return how many each has then."""
         counts = []
         for partition in range(PARTITIONS):
-            await self.ask(partition, b"%d" % next(self._numbers))
-            stored = json.loads(await self.ask(partition, b"read"))
+            await self.ask(partition, b"%d" % next(self._numbers), idempotent=True)
+            stored = json.loads(await self.ask(partition, b"read", idempotent=True))
             counts.append(len({number for _, number, _ in stored}))
         return set(counts)
 

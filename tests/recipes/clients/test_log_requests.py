@@ -7,8 +7,10 @@ import json
 
 import pytest
 
+from incumbent.errors import InvalidInput, OutcomeUnknown
 from incumbent.recipes.partition_logs import PartitionClient
-from incumbent.recipes.partition_logs.frames import AskAgain
+from incumbent.recipes.partition_logs import client as clients
+from incumbent.recipes.partition_logs.frames import AskAgain, ClientAsks, Redirected
 from tests.recipes.clients.installations import WAIT_S, EngineService, Log, Topic, running, until
 
 pytestmark = pytest.mark.slow
@@ -43,7 +45,7 @@ async def test_requests_before_and_during_an_outage_are_executed_once_and_in_ord
         PartitionClient("orders", [log.addresses["a"]]) as client,
     ):
         node = log.nodes["a"]
-        asking = [asyncio.create_task(client.ask(0, b"0"))]
+        asking = [asyncio.create_task(client.ask(0, b"0", idempotent=True))]
         await until(lambda: node._journal[0].committed > 1)
         log.engine.stop()
         await until(lambda: node.status().problem)
@@ -60,7 +62,8 @@ async def test_requests_before_and_during_an_outage_are_executed_once_and_in_ord
         assert last_epoch == [0, 1, 2, 3, 4]
 
 
-async def test_a_node_that_leads_again_does_not_ask_for_a_second_repetition(tmp_path, gate, monkeypatch):
+async def test_a_node_that_leads_again_does_not_ask_an_old_client_to_repeat_twice(tmp_path, gate, monkeypatch):
+    monkeypatch.setattr(clients, "ClientAsks", lambda version, name, **_: ClientAsks(version, name))
     frames = []
     take = PartitionClient._take
 
@@ -75,22 +78,38 @@ async def test_a_node_that_leads_again_does_not_ask_for_a_second_repetition(tmp_
         PartitionClient("orders", [log.addresses["a"]]) as client,
     ):
         node = log.nodes["a"]
-        asking = asyncio.create_task(client.ask(0, b"0"))
+        asking = asyncio.create_task(client.ask(0, b"0", idempotent=True))
         await until(lambda: node._journal[0].committed > 1)
         node._partitions.dispute(client.table.at(0).epoch)  # begins a new epoch
         await until(lambda: node._journal[0].committed > 3)
         gate.set()
         await asking
         assert await numbers_in(client) == [0, 0]
-        assert not any(isinstance(frame, AskAgain) for frame in frames)
+        assert not any(isinstance(frame, AskAgain | Redirected) for frame in frames)
 
 
-async def test_reading_beyond_the_end_returns_nothing_and_warns_once(tmp_path, caplog):
+async def test_reading_beyond_the_end_raises(tmp_path):
     async with running(Log(tmp_path, EngineService(), minimum=1), "a") as log:
         await until(lambda: 0 in log.nodes["a"]._led.led)
         led = log.nodes["a"]._led.led[0]
-        await led.read(led.end, wait=0)
-        assert "reset the consumers' offsets" not in caplog.text
+        assert await led.read(led.end, wait=0) == ([], led.end)
         for offset in (led.end + 1, led.end + 50):
-            assert await led.read(offset, wait=0) == ([], offset)
-        assert caplog.text.count("reset the consumers' offsets") == 1
+            with pytest.raises(InvalidInput, match=f"beyond the end.*continue at offset {led.end}"):
+                await led.read(offset, wait=0)
+
+
+async def test_a_former_leader_does_not_reject_an_offset_from_its_successor(tmp_path, monkeypatch):
+    async with running(Log(tmp_path, EngineService())) as log:
+        former = log.nodes["a"]
+        await until(lambda: 0 in former._led.led)
+        led = former._led.led[0]
+        monkeypatch.setattr(former._partitions, "_hear", lambda _: None)  # the next table is delayed
+        draining = asyncio.create_task(former.drain())
+        await until(lambda: any(0 in log.nodes[name]._led.led for name in "bc"))
+        (successor,) = (log.nodes[name]._led.led[0] for name in "bc" if 0 in log.nodes[name]._led.led)
+        offset = await successor.append([b"1", b"2"]) + 2
+        assert former._led.led[0] is led
+        assert offset > led.end
+        with pytest.raises(OutcomeUnknown):
+            await led.read(offset)
+        draining.cancel()

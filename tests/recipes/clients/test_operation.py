@@ -86,11 +86,11 @@ async def check_log(path):
     ):
 
         async def append(number):
-            return int(await client.ask(number % PARTITIONS, b"%d" % number))
+            return int(await client.ask(number % PARTITIONS, b"%d" % number, idempotent=True))
 
         offsets = await results_during(operate(log, stranger), append)
         for partition in range(PARTITIONS):
-            stored = json.loads(await client.ask(partition, b"read"))
+            stored = json.loads(await client.ask(partition, b"read", idempotent=True))
             sent = list(range(partition, len(offsets), PARTITIONS))
             numbers = {offset: number for offset, number, _ in stored}
             assert [numbers.get(offsets[number]) for number in sent] == sent, (

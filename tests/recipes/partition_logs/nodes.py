@@ -132,7 +132,7 @@ async def running(path, names="abc", **options):
 
 async def call(client, partition, verb, argument, within_s=30):
     async with asyncio.timeout(within_s):
-        return json.loads(await client.ask(partition, json.dumps([verb, argument]).encode()))
+        return json.loads(await client.ask(partition, json.dumps([verb, argument]).encode(), idempotent=True))
 
 
 async def append(client, partition, line, within_s=30):
@@ -145,7 +145,7 @@ async def read(client, partition, count, within_s=30):
     async with asyncio.timeout(within_s):
         while len(found) < count:
             request = json.dumps(["read", found[-1][0] + 1 if found else 0])
-            found += json.loads(await client.ask(partition, request.encode()))
+            found += json.loads(await client.ask(partition, request.encode(), idempotent=True))
     return [line for _, line in found]
 
 

@@ -23,7 +23,7 @@ class Leader:
 
     def __init__(self, journal, in_sync):
         self.table = PartitionTable(nodes={name: PartitionNode(name) for name in "abc"})
-        self.led = LedPartitions("a", journal, journal.changed)
+        self.led = LedPartitions("a", journal, journal.changed, None)
         self.health = NodeHealth("a", self, self.led, journal, ttl_s=10, patience_s=1)
         for name in "bc":
             hello = NodeFollows(1, "lines", name, name, name)

@@ -39,7 +39,7 @@ async def test_a_replica_that_is_being_added_binds_the_commit_point_also_when_th
     state = InSyncSet(epoch=7, leader="a", minimum=2, in_sync={"a": "A", "b": "B"})
     coordinator = SlowCoordinator(state)
     journal = await SharedJournal.open(tmp_path, "lines", "a")
-    leading = LedPartitions("a", journal, journal.changed)
+    leading = LedPartitions("a", journal, journal.changed, None)
     streams = {name: NodeStream(lambda *_: None) for name in "bc"}
     for name, stream in streams.items():
         leading.follower_joined(stream, NodeFollows(1, "lines", name, name.upper(), f"{name}1"))
@@ -75,7 +75,7 @@ async def test_a_replica_is_reported_for_the_epoch_in_which_it_caught_up(tmp_pat
     state = InSyncSet(epoch=7, leader="a", minimum=2, in_sync={"a": "A", "b": "B"})
     coordinator = SlowCoordinator(state)
     journal = await SharedJournal.open(tmp_path, "lines", "a")
-    leading = LedPartitions("a", journal, journal.changed)
+    leading = LedPartitions("a", journal, journal.changed, None)
     stream = NodeStream(lambda *_: None)
     leading.follower_joined(stream, NodeFollows(1, "lines", "c", "C", "c1"))
     reporting = asyncio.ensure_future(FollowerReports("a", coordinator, leading, 1.0).report_followers())
@@ -95,7 +95,7 @@ async def test_a_replica_is_reported_for_the_epoch_in_which_it_caught_up(tmp_pat
 async def test_the_first_record_of_an_epoch_leaves_with_a_clients_or_soon(tmp_path, asked):
     state = InSyncSet(epoch=7, leader="a", minimum=2, in_sync={"a": "A", "b": "B"})
     journal = await SharedJournal.open(tmp_path, "lines", "a")
-    leading = LedPartitions("a", journal, journal.changed)
+    leading = LedPartitions("a", journal, journal.changed, None)
     sent = []
     stream = NodeStream(lambda *_: None)
     stream.send_encoded = sent.append
@@ -119,7 +119,7 @@ async def test_a_follower_that_catches_up_gets_small_portions(tmp_path, monkeypa
     monkeypatch.setattr(stream, "send_encoded", sent.append)
     with closing(SharedJournal(tmp_path, "lines", "a")) as journal:
         journal[0].log.append(1, [b"x" * 100] * 15_000)
-        leading = LedPartitions("a", journal, journal.changed)
+        leading = LedPartitions("a", journal, journal.changed, None)
         leading.follower_joined(stream, NodeFollows(1, "lines", "b", "B", "b1"))
         leading.lead(0, InSyncSet(epoch=7, leader="a", minimum=1, in_sync={"a": "A"}))
         leading.heard(stream, 0, LogPosition(7, 0, 0))

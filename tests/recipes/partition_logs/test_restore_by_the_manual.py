@@ -22,7 +22,7 @@ TOPICS = [program.text for program in programs(ROOT / "docs/data/log.md") if pro
 
 
 async def ask(client, **request):
-    return json.loads(await client.ask(0, json.dumps(request).encode()))
+    return json.loads(await client.ask(0, json.dumps(request).encode(), idempotent=True))
 
 
 async def consume(client, offset, last):
@@ -88,5 +88,5 @@ async def test_consumer_of_the_demo_raises_for_an_offset_beyond_the_end(tmp_path
         async with aclosing(Consumer(client, "orders", {0: last}).messages()) as messages:
             assert (await anext(messages)).value == b"tea"
         async with aclosing(Consumer(client, "orders", {0: last + 100}).messages()) as messages:
-            with pytest.raises(InvalidInput, match="partition 0 ends at"):
+            with pytest.raises(InvalidInput, match="beyond the end of partition 0"):
                 await asyncio.wait_for(anext(messages), 30)

@@ -53,7 +53,7 @@ def alike(text):
 @pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_the_steps_as_pasted(tmp_path):
-    topic, broker, produce, consume, topic_once = programs(PAGE)
+    topic, broker, produce, consume, topic_once, produce_once = programs(PAGE)
     _, first, after_kill, consumed, once, _ = blocks(PAGE, "console")
     shell = Shell(tmp_path)
     for program in (topic, broker, produce, consume):
@@ -79,7 +79,6 @@ def test_the_steps_as_pasted(tmp_path):
         shell.start_brokers(leader)
 
         with shell.start("consume.py", "0", "0") as consumer:
-            # A leader that moves can double a message: this is before the step that prevents it.
             lines = []
             while len(lines) < len(consumed.splitlines()[1:]) or int(lines[-1][0]) < offsets(again)[0]:
                 lines.append(consumer.stdout.readline().split())
@@ -89,6 +88,7 @@ def test_the_steps_as_pasted(tmp_path):
 
         shell.kill("a", "b", "c")
         shell.save(topic_once)
+        shell.save(produce_once)
         shell.start_brokers("a", "b", "c")
         found = produced("tea")
         assert alike(found) == alike(once)[-1:]

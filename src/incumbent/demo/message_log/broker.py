@@ -88,9 +88,6 @@ class TopicPartition:
     async def _fetch(self, fetch: Fetch) -> Fetched:
         if fetch.offset < 0:
             return Fetched((), self._led.committed)
-        if fetch.offset > self._led.end:  # waiting would skip the messages up to that offset
-            problem = f"is {fetch.offset}, but partition {self._led.number} ends at {self._led.end}"
-            raise InvalidInput("offset", problem, "if the log was restored, continue at that end")
         found = await self._led.read(fetch.offset)
         return Fetched(tuple((offset, record[HEAD.size :]) for offset, record in found.records), found.next)
 

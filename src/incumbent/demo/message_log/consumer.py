@@ -53,7 +53,7 @@ class Consumer:
     ) -> None:
         while True:
             try:
-                answer = await self._client.ask(partition, encode(Fetch(offset)))
+                answer = await self._client.ask(partition, encode(Fetch(offset)), idempotent=True)
             except IncumbentError as error:
                 await read.put(error)
                 return

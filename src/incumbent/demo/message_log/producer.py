@@ -45,11 +45,11 @@ class Producer:
         sent = self._sent.setdefault(partition, SentTo())
         async with sent.turn:
             if sent.after < 0:
-                answer = await self._client.ask(partition, encode(Fetch(-1)))
+                answer = await self._client.ask(partition, encode(Fetch(-1)), idempotent=True)
                 sent.after = msgspec.msgpack.decode(answer, type=Fetched).next
             request = Produce(self._id, sent.first, sent.after, tuple(messages))
             sent.first += len(messages)  # also if this is cancelled: the numbers are used up
-            answer = await self._client.ask(partition, encode(request))
+            answer = await self._client.ask(partition, encode(request), idempotent=True)
             offset = msgspec.msgpack.decode(answer, type=Produced).offset
             sent.after = offset + 1
             return offset

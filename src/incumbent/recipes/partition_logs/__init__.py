@@ -3,6 +3,7 @@
 `node`: one of the processes. `led`: what a program reads and appends in a partition that its node leads. `client`: asks the leaders.
 `blocking`: the client for threads. Internal modules:
 
+- requests: `sending` (their order and repetition), `pacing` (of the service, for a slow client)
 - roles: `leading`, `following`, `answering` (clients), `reporting` (in-sync sets), `health`, and their `frames`
 - storage: `local` (one copy), `journal` (recent writes), `archive` (older records), `retention`
 - when the engine and the disks disagree: `recovery` (the plan), `comparison` (one log), `comparing` (a node's part)

@@ -7,9 +7,9 @@ the client's next request could overtake the repetition.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from incumbent.errors import Compacted, DiskFull, InvalidInput, MemberGone, NotOwner, OutcomeUnknown
 from incumbent.recipes.partition_logs.comparing import CheckedPartitions
@@ -18,23 +18,32 @@ from incumbent.recipes.partition_logs.frames import (
     AnswerFailed,
     AskAgain,
     BodyRefused,
+    ClientAsks,
+    NodeStops,
     PartitionAnswer,
     PartitionFrame,
     PartitionRequest,
+    Redirected,
     TableNews,
 )
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions, NodeStream
 from incumbent.recipes.partition_logs.led import LedPartition, PartitionService
+from incumbent.recipes.partition_logs.pacing import paced
 from incumbent.recipes.partitions.table import encode_partitions
 from incumbent.system import callbacks
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
 
-REQUESTS_MAX: Final = 1024
-"""Requests of one client that are waiting or in progress, above which it is not read."""
+FINISH_S: Final = 0.5
+"""How long a planned handover waits for the requests in progress."""
+HANDOVER_S: Final = 1.0
+"""How long new requests wait for a planned handover. They are executed here if it doesn't happen."""
+KEPT_BYTES_MAX: Final = 8 << 20
+"""One client's responses that wait for this node's lease to return. Further ones are dropped."""
 REVIEW_S: Final = 0.25
 """How often waiting requests are reviewed. A lease can return, and an epoch can pass, without a new role."""
 
@@ -61,11 +70,44 @@ class PartitionRequests:
             None  # one for all: a new leader has hundreds of them
         )
         self._told = 0  # the version of the table that clients have
-        self._answering = set[asyncio.Task[None]]()
+        self._answering = dict[asyncio.Task[None], tuple[NodeStream, PartitionRequest]]()
+        self._is_stopped = False
 
-    def cancel(self) -> None:
-        for task in self._answering:
+    def client_joined(self, stream: NodeStream, asks: ClientAsks) -> None:
+        stream.serves_client = True
+        stream.takes_redirects = asks.takes_redirects
+        self.clients.add(stream)
+        if self._is_stopped and stream.takes_redirects:
+            stream.send(NodeStops(()))
+        else:
+            self.tell(stream)
+
+    async def finish_before_handover(self, numbers: Iterable[int]) -> None:
+        """Hold new requests and finish the others, because a change of leader leaves their outcomes unknown."""
+        if not self.clients:
+            return
+        await sleep(0)  # so that the newest long polls have begun, and are ended too
+        until = asyncio.get_running_loop().time() + HANDOVER_S
+        held = {number for number in numbers if self._can_commit(number)}
+        for number in held:
+            self._led.led[number]._expect_handover(until)  # noqa: SLF001  - not for services
+        if tasks := [task for task, (_, request) in self._answering.items() if request.partition in held]:
+            await asyncio.wait(tasks, timeout=FINISH_S)
+
+    def _can_commit(self, number: int) -> bool:
+        led = self._led.led.get(number)
+        return led is not None and len(led.leader.known.in_sync) >= led.leader.known.minimum
+
+    def stop(self) -> None:
+        """The caller must end all leaderships in the same turn of the event loop."""
+        self._is_stopped = True
+        seen = {stream: list[int]() for stream in self.clients if stream.takes_redirects}
+        for task, (stream, request) in self._answering.items():
             task.cancel()
+            if stream in seen:
+                seen[stream].append(request.id)
+        for stream, numbers in seen.items():
+            stream.send(NodeStops(tuple(numbers)))
         self._waiting.clear()
 
     def role_taken(self, number: int) -> None:
@@ -86,36 +128,41 @@ class PartitionRequests:
             stream.flush()
 
     def tell(self, stream: NodeStream) -> None:
+        """Send the table if it is new. A slow client gets the newest one when it reads again."""
         table = self._partitions.table
-        if stream.told != table.version:
+        if stream.told != table.version and not stream.is_slow:
             stream.told = table.version
             stream.send(TableNews(encode_partitions(table)))
 
     def request(self, stream: NodeStream, request: PartitionRequest) -> None:
-        stream.requests += 1
-        if stream.requests == REQUESTS_MAX:
-            stream.pause(reading=False)
+        stream.began(1, len(request.body))
         self._dispatch(stream, request)
 
     def _dispatch(self, stream: NodeStream, request: PartitionRequest) -> None:
         led = self._led.led.get(request.partition)
         if led is not None and led.epoch == request.epoch:
-            if stream in self._waiting.get(request.partition, ()) or not self._partitions.is_named:
+            held_until = led._held_until  # noqa: SLF001  - not for services
+            if (
+                stream in self._waiting.get(request.partition, ())
+                or not self._partitions.is_named
+                or stream.is_full  # or it could overtake a request that `_answer` has suspended
+                or (held_until and asyncio.get_running_loop().time() < held_until)
+            ):
                 self._hold(stream, request)
                 return
-            task = start_task(self._answer(stream, led, request))
-            self._answering.add(task)
-            task.add_done_callback(self._answering.discard)
+            task = start_task(self._answer(stream, request))
+            self._answering[task] = stream, request
+            task.add_done_callback(self._answering.pop)
             return
         count = self._partitions.table.rules.partitions
         state = self._partitions.table.at(request.partition)
         if not 0 <= request.partition < count:
             fix = f"pass a number from 0 to {count - 1}"
-            _finish(stream, BodyRefused(request.id, "partition", "does not exist", fix))
+            _finish(stream, request, BodyRefused(request.id, "partition", "does not exist", fix))
         elif request.epoch > state.epoch or (request.epoch, self._node) == (state.epoch, state.leader):
             self._hold(stream, request)
         else:
-            _finish(stream, self._redirect(stream, request))
+            _finish(stream, request, self._redirect(stream, request, was_seen=False))
 
     def _hold(self, stream: NodeStream, request: PartitionRequest) -> None:
         self._waiting.setdefault(request.partition, {}).setdefault(stream, []).append(request)
@@ -127,31 +174,34 @@ class PartitionRequests:
         for number in tuple(self._waiting):
             self.role_taken(number)
 
-    def _redirect(self, stream: NodeStream, request: PartitionRequest) -> AskAgain | None:
-        """A client repeats its requests when it learns of a new epoch. AskAgain would make it do so twice."""
+    def _redirect(
+        self, stream: NodeStream, request: PartitionRequest, *, was_seen: bool
+    ) -> Redirected | AskAgain | None:
         self.tell(stream)
+        if stream.takes_redirects:
+            return Redirected(request.id, request.epoch, was_seen)
         if self._partitions.table.at(request.partition).epoch > request.epoch:
             return None
         return AskAgain(request.id)
 
-    async def _answer(self, stream: NodeStream, led: LedPartition, request: PartitionRequest) -> None:
+    async def _answer(self, stream: NodeStream, request: PartitionRequest) -> None:
         answer: PartitionFrame | None
-        if (current := self._led.led.get(led.number, led)).epoch == led.epoch:
-            led = current
+        while stream.is_full:
+            await stream.writable()
+        led = self._led.led.get(request.partition)
+        if led is None or led.epoch != request.epoch:
+            _finish(stream, request, self._redirect(stream, request, was_seen=False))
+            return
         try:
-            if led.service is None:
-                led.service = callbacks.call("begin", self._begin, led)
-            # The InvalidInput of `call_async` would report to the client that nothing was done.
-            body = await callbacks.awaited(await led.service.answer(request.body))
+            body = _checked(await paced(stream, self._call_service(led, request.body)))
             try:
                 self._partitions.check(led.number, led.epoch)  # the lease may have ended meanwhile
             except NotOwner:
-                with suppress(MemberGone):
-                    await self._partitions.until_named()  # if the lease returns, nothing needs to be repeated
+                await self._wait_for_lease(stream, len(body))
                 self._partitions.check(led.number, led.epoch)
-            answer = PartitionAnswer(request.id, _checked(body))
+            answer = PartitionAnswer(request.id, body)
         except NotOwner, OutcomeUnknown:
-            answer = self._redirect(stream, request)
+            answer = self._redirect(stream, request, was_seen=True)
         except Compacted as error:
             answer = BodyRefused(request.id, "offset", str(error), "read from a later offset", compacted=True)
         except DiskFull as error:
@@ -164,20 +214,33 @@ class PartitionRequests:
             logger.exception("partition %d: the service failed to handle a request", led.number)
             answer = AnswerFailed(request.id, repr(error)[:200])
             if self._journal.read_error is not None:  # this node stops, and the next leader can respond
-                answer = self._redirect(stream, request)
-        _finish(stream, answer)
+                answer = self._redirect(stream, request, was_seen=True)
+        _finish(stream, request, answer)
+
+    async def _call_service(self, led: LedPartition, request: bytes) -> Any:
+        if led.service is None:
+            led.service = callbacks.call("begin", self._begin, led)
+        # The InvalidInput of `call_async` would report to the client that nothing was done.
+        body = await led.service.answer(request)
+        return body if type(body) is bytes else await callbacks.awaited(body)
+
+    async def _wait_for_lease(self, stream: NodeStream, size: int) -> None:
+        """If the lease returns, a response of `size` bytes can still be sent."""
+        if stream.kept_bytes + size <= KEPT_BYTES_MAX:
+            stream.kept_bytes += size
+            with suppress(MemberGone):
+                await self._partitions.until_named()
+            stream.kept_bytes -= size
 
 
-def _finish(stream: NodeStream, answer: PartitionFrame | None) -> None:
+def _finish(stream: NodeStream, request: PartitionRequest, answer: PartitionFrame | None) -> None:
     if answer is not None:
         stream.send(answer)
-    stream.requests -= 1
-    if stream.requests == REQUESTS_MAX // 2:
-        stream.pause(reading=True)
+    stream.finished(1, len(request.body))
 
 
 def _checked(body: bytes) -> bytes:
-    """A client would close the connection at any other response, and repeat the request forever."""
+    """A client would close the connection at any other response."""
     if not isinstance(body, (bytes, bytearray, memoryview)):
         raise TypeError(f"answer() returned {type(body).__name__}, not bytes")
     if len(body) > BODY_BYTES_MAX:

@@ -50,14 +50,19 @@ class PartitionClient:
         """
         return self._call(self._inner.partitions, timeout)
 
-    def ask(self, partition: int, request: bytes, *, timeout: Duration | None = None) -> bytes:
+    def ask(
+        self, partition: int, request: bytes, *, idempotent: bool = False, timeout: Duration | None = None
+    ) -> bytes:
         """Send a request to the partition's leader and return its response.
 
+        Pass ``idempotent=True`` if the service may handle it twice. It is then repeated through a failover.
+
         Raises:
-            OutcomeUnknown: There was no response within `timeout`. The request may have been executed.
+            OutcomeUnknown: There was no response within `timeout`, or the leader was lost and `idempotent` is
+                false. The request may have been applied.
         """
         try:
-            return self._call(lambda: self._inner.ask(partition, request), timeout)
+            return self._call(lambda: self._inner.ask(partition, request, idempotent=idempotent), timeout)
         except TimeoutError as error:
             raise OutcomeUnknown(
                 f"partition {partition} did not respond in time; the request may still be applied"

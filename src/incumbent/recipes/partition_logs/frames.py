@@ -34,6 +34,7 @@ class ClientAsks(msgspec.Struct, frozen=True, array_like=True, tag="client"):
 
     version: int
     name: str
+    takes_redirects: bool = False  # Redirected and NodeStops; release 0.8.0 neither sets nor reads it
 
 
 class Unwelcome(msgspec.Struct, frozen=True, array_like=True, tag="unwelcome"):
@@ -99,9 +100,26 @@ class PartitionAnswer(msgspec.Struct, frozen=True, array_like=True, tag="answer"
 
 
 class AskAgain(msgspec.Struct, frozen=True, array_like=True, tag="again"):
-    """The node does not lead the partition in that epoch, or lost it before the request was done. It may have been done."""
+    """The redirect of release 0.8.0, and for its clients. The request may have been applied.
+
+    It is left out if the table has a newer epoch, because such a client then repeats all its requests.
+    """
 
     id: int
+
+
+class Redirected(msgspec.Struct, frozen=True, array_like=True, tag="redirected"):
+    """The node does not lead the partition in the request's epoch, or lost it before the request was done."""
+
+    id: int
+    epoch: int  # of the request
+    was_seen: bool  # by the service, so it may have been applied
+
+
+class NodeStops(msgspec.Struct, frozen=True, array_like=True, tag="stops"):
+    """Of this connection's requests without a response, the service has seen only these, and will see no more."""
+
+    seen: tuple[int, ...]
 
 
 class BodyRefused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
@@ -124,6 +142,6 @@ class AnswerFailed(msgspec.Struct, frozen=True, array_like=True, tag="failed"):
 
 PartitionFrame = (
     NodeFollows | ClientAsks | Unwelcome | LogFrame | TableNews | OutlinesWanted | OutlinesFound | LinkProbe
-    | PartitionRequest | PartitionAnswer | AskAgain | BodyRefused | AnswerFailed
+    | PartitionRequest | PartitionAnswer | AskAgain | Redirected | NodeStops | BodyRefused | AnswerFailed
 )  # fmt: skip
 CODEC: Final = FrameCodec[PartitionFrame](PartitionFrame)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
@@ -43,7 +43,8 @@ class NodeStream(MessageStream[PartitionFrame]):
         super().__init__(CODEC, on_frame, on_closed=on_closed, on_drained=on_drained)
         self.follower: NodeFollows | None = None
         self.told = -1  # the version of the table that the other side has heard of here
-        self.requests = 0  # in progress
+        self.takes_redirects = False  # as in ClientAsks
+        self.kept_bytes = 0  # of responses that wait for this node's lease
         self.refusal = ""  # why the other side does not want this one
         self.starts = dict[int, int]()
         """By partition whose log was compared: the start that the follower was last sent."""
@@ -57,13 +58,20 @@ class NodeStream(MessageStream[PartitionFrame]):
 
 
 class LedPartitions:
-    """`changed`: a log has something to write."""
+    """`changed`: a log has something to write. `is_current`: asks the engine whether a partition is in an epoch."""
 
-    def __init__(self, node: str, journal: SharedJournal, changed: Callable[[int], None]) -> None:
+    def __init__(
+        self,
+        node: str,
+        journal: SharedJournal,
+        changed: Callable[[int], None],
+        is_current: Callable[[int, int], Awaitable[bool]],
+    ) -> None:
         self.led = dict[int, LedPartition]()
         self._node = node
         self._journal = journal
         self._changed = changed
+        self._is_current = is_current
         self.followers = dict[str, NodeStream]()
         self._early = dict[tuple[int, str], LogPosition]()  # from followers that heard of an epoch first
         self._due = dict[int, None]()  # partitions with something to send, in order
@@ -94,7 +102,7 @@ class LedPartitions:
         leader = LogLeader(
             self._node, local.log, state, OPENING, stored=local.stored, committed=local.committed
         )
-        self.led[number] = LedPartition(number, leader, local, self._appended, self._admit)
+        self.led[number] = LedPartition(number, leader, local, self._appended, self._admit, self._is_current)
         if not self._opened:
             asyncio.get_running_loop().call_later(OPENING_S, self._open)
         self._opened.add(number)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from copy import copy
 from heapq import heappop, heappush
 from itertools import count
@@ -14,9 +14,6 @@ from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import first_that_fit
 from incumbent.recipes.partition_logs.local import LocalLog
-from incumbent.text import get_logger
-
-logger = get_logger("incumbent.partitions")
 
 OPENING: Final = b""
 """The first record of each epoch. It is the library's own, so a program's records are not empty."""
@@ -47,17 +44,18 @@ class LedPartition:
 
     def __init__(
         self, number: int, leader: LogLeader, local: LocalLog, appended: Callable[[int], None],
-        admit: Callable[[InSyncSet, int], None],
+        admit: Callable[[InSyncSet, int], None], is_current: Callable[[int, int], Awaitable[bool]],
     ) -> None:  # fmt: skip
         self.number = number
         self.epoch = leader.epoch
         self.leader = leader
         self.service: PartitionService | None = None  # made for the first request
         self._local = local
+        self._is_current = is_current
         self._appended, self._admit = appended, admit
         self._opening = local.log.end - 1  # the offset of this epoch's first record
         self._over = False
-        self._was_read_beyond_end = False
+        self._held_until = 0.0  # new requests wait until then, because a handover is expected
         self._truncated = 0  # the highest offset passed to `truncate`
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []  # a heap: until that end is committed
         self._order = count()
@@ -138,18 +136,17 @@ class LedPartition:
     async def read(self, offset: int, *, wait: float = READ_WAIT_S) -> CommittedRecords:
         """Return committed records from `offset` on. If there are none, wait up to `wait` seconds for one.
 
-        An `offset` beyond `end` returns no records, and logs a warning once in each epoch.
-
         Raises:
+            InvalidInput: `offset` is beyond `end`, as it can be after a restore.
             Compacted: `offset` is below `start`.
+            OutcomeUnknown: `offset` is beyond `end`, but another epoch may have begun.
         """
-        if offset > self.end and not self._was_read_beyond_end:
-            self._was_read_beyond_end = True
-            logger.warning(
-                "partition %d: a reader requested offset %d, but the log ends at %d, so it will miss the records "
-                "in between; if the log was restored, reset the consumers' offsets",
-                self.number, offset, self.end,
-            )  # fmt: skip
+        if offset > (end := self.end):
+            # The reader may have its offset from a new leader that this node has not learned of yet.
+            if not await self._is_current(self.number, self.epoch):
+                raise self._unknown()
+            problem = f"is {offset}, which is beyond the end of partition {self.number}"
+            raise InvalidInput("offset", problem, f"if the log was restored, continue at offset {end}")
         if offset >= self.committed and wait:
             if self._moved is None:
                 self._moved = asyncio.get_running_loop().create_future()
@@ -208,6 +205,10 @@ class LedPartition:
         successor.service, self._over = None, True
         return successor
 
+    def _expect_handover(self, until: float) -> None:
+        self._held_until = until
+        self._wake_readers()
+
     def finish(self) -> None:
         """End this leadership, so that waiting appends raise `OutcomeUnknown`. The node calls this itself."""
         self._over = True
@@ -235,8 +236,10 @@ class LedPartition:
 class PartitionService(Protocol):
     """Your request handler for one partition. A new one is created for each epoch in which a node leads it.
 
-    If a response is lost, the client sends the request again, possibly to the next leader. A request that
-    appends should therefore carry an ID, so that you can check whether its records already exist.
+    A request that is sent with ``idempotent=True`` can arrive again, possibly at the next leader. If it appends,
+    it should carry an ID, so that you can check whether its records already exist.
+
+    While a client isn't reading its responses, its requests stay suspended at their next ``await``.
     """
 
     async def answer(self, request: bytes) -> bytes:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections import deque
+from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Final
 
@@ -13,9 +14,9 @@ from incumbent.errors import IncumbentError
 from incumbent.recipes.log.insync import REPLICAS_MAX, ProcessId
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import FollowerMessage, first_that_fit
+from incumbent.recipes.standby.answers import AnswerQueue
 from incumbent.recipes.standby.cell import StandbyCell
 from incumbent.recipes.standby.frames import (
-    Answers,
     ApplyQuery,
     ApplyReport,
     Orders,
@@ -89,6 +90,9 @@ class ActiveReplica:
         self._owners: dict[bytes, FrameStream] = {}  # of sessions: where answers go
         self._subscribers: dict[FrameStream, int] = {}  # the number of the next output
         self._paused: set[FrameStream] = set()
+        self._answers: dict[FrameStream, AnswerQueue] = {}
+        # Clients' frames that are not applied yet: their end in the log, their records and their bytes.
+        self._in_progress = deque[tuple[int, FrameStream, int, int]]()
         self._enough_s: float | None = (
             self._began_s
         )  # when enough replicas were in sync last; None: it was logged
@@ -162,6 +166,7 @@ class ActiveReplica:
         self._state.on_applied, self._state.on_position = lambda _: None, lambda _: None
         for stream in (*self._followers.values(), *self._paused):
             stream.close()
+        self._finish_below(self._state.log.end + len(self._batch))
 
     # --- followers
 
@@ -311,9 +316,11 @@ class ActiveReplica:
     def opens(self, stream: FrameStream, opens: SessionOpens) -> None:
         self._owners[opens.session] = stream
         self._append([encode_record(RecordKind.SESSION_OPENED, wall_ms(), opens.session)])
+        self._begin(stream, 1, 0)
 
-    def closes(self, closes: SessionCloses) -> None:
+    def closes(self, stream: FrameStream, closes: SessionCloses) -> None:
         self._append([encode_record(RecordKind.SESSION_CLOSED, wall_ms(), closes.session)])
+        self._begin(stream, 1, 0)
 
     def orders(self, stream: FrameStream, orders: Orders) -> None:
         self._owners[orders.session] = stream
@@ -322,11 +329,23 @@ class ActiveReplica:
             encode_record(RecordKind.ORDER, at_ms, orders.session, number, order)
             for number, order in enumerate(orders.orders, orders.first)
         ]
+        self._begin(stream, len(orders.orders), sum(map(len, orders.orders)))
         if len(self._batch) >= self._batch_records or self._leader.committed == self._state.log.end:
             self._append([])
         if self._state.log.end - self._state.applied > BACKLOG_RECORDS_MAX:
             self._paused.add(stream)
             stream.pause(reading=False)
+
+    def _begin(self, stream: FrameStream, count: int, size: int) -> None:
+        """Charge the newest records to their client until they are applied."""
+        if count:
+            self._in_progress.append((self._state.log.end + len(self._batch), stream, count, size))
+            stream.began(count, size)
+
+    def _finish_below(self, end: int) -> None:
+        while self._in_progress and self._in_progress[0][0] <= end:
+            _, stream, count, size = self._in_progress.popleft()
+            stream.finished(count, size)
 
     def subscribes(self, stream: FrameStream, subscribes: Subscribes) -> None:
         self._subscribers[stream] = subscribes.first
@@ -334,6 +353,8 @@ class ActiveReplica:
 
     def drained(self, stream: FrameStream) -> None:
         """The other side reads again: send what it missed."""
+        if stream in self._answers:
+            self._answers[stream].send()
         if stream in self._subscribers:
             self._publish(stream)
         for node, follower in tuple(self._followers.items()):
@@ -342,6 +363,7 @@ class ActiveReplica:
 
     def client_left(self, stream: FrameStream) -> None:
         self._subscribers.pop(stream, None)
+        self._answers.pop(stream, None)
         self._paused.discard(stream)
         for session in [session for session, owner in self._owners.items() if owner is stream]:
             del self._owners[session]
@@ -391,11 +413,11 @@ class ActiveReplica:
         for session, answer in told:
             by_session.setdefault(session, []).append(answer)
         for session, answers in by_session.items():
-            left: Sequence[OrderAnswer] = answers if session in self._owners else ()
-            while left:
-                some = first_that_fit(left, _answer_bytes)
-                self._owners[session].send(Answers(session, tuple(some)))
-                left = left[len(some) :]
+            if (owner := self._owners.get(session)) is not None:
+                if owner not in self._answers:
+                    self._answers[owner] = AnswerQueue(owner)
+                self._answers[owner].add(session, answers)
+        self._finish_below(self._state.applied)
         for stream in tuple(self._subscribers):
             self._publish(stream)
         if self._paused and self._state.log.end - self._state.applied < BACKLOG_RECORDS_MAX // 2:
@@ -409,11 +431,15 @@ class ActiveReplica:
         sequencer = self._state.sequencer
         while not stream.is_slow and (first := self._subscribers[stream]) < sequencer.outputs_end:
             begin = max(first, sequencer.outputs_start)
-            place = begin - sequencer.outputs_start
-            outputs = first_that_fit(tuple(islice(sequencer.outputs, place, place + OUTPUTS_SENT_MAX)))
+            outputs = first_that_fit(_outputs_from(sequencer.outputs, begin - sequencer.outputs_start))
             stream.send(Outputs(begin, self.epoch, tuple(outputs), begin > first))
             self._subscribers[stream] = begin + len(outputs)
 
 
-def _answer_bytes(answer: OrderAnswer) -> int:
-    return sum(map(len, answer.outputs))
+def _outputs_from(window: deque[bytes], place: int) -> tuple[bytes, ...]:
+    """The next frame's outputs. A deque has to be walked, so start at the nearer end."""
+    behind = len(window) - place
+    if place < behind:
+        return tuple(islice(window, place, place + OUTPUTS_SENT_MAX))
+    newest_first = islice(reversed(window), max(0, behind - OUTPUTS_SENT_MAX), behind)
+    return tuple(newest_first)[::-1]
