@@ -10,7 +10,7 @@ async def main(partition, offset):
     async with PartitionClient("orders", ["127.0.0.1:7001", "127.0.0.1:7002"]) as client:
         while True:  # an answer waits half a second for the first message
             request = json.dumps({"read": offset}).encode()
-            messages, offset = json.loads(await client.ask(partition, request))
+            messages, offset = json.loads(await client.ask(partition, request, idempotent=True))
             for at, message in messages:
                 print(at, message, flush=True)
 

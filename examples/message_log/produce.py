@@ -11,7 +11,8 @@ async def main(messages):
     async with PartitionClient("orders", ["127.0.0.1:7001", "127.0.0.1:7002"]) as client:
         for message in messages:
             partition = zlib.crc32(message.encode()) % 3
-            offset = json.loads(await client.ask(partition, json.dumps({"append": message}).encode()))
+            request = json.dumps({"append": message}).encode()
+            offset = json.loads(await client.ask(partition, request, idempotent=True))
             print(
                 f"{message}: partition {partition}, offset {offset}, from {client.table.at(partition).leader}"
             )

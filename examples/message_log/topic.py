@@ -1,8 +1,6 @@
 # topic.py
 import json
 
-from incumbent import InvalidInput
-
 
 class Topic:
     def __init__(self, led):
@@ -12,8 +10,6 @@ class Topic:
         asked = json.loads(request)
         if "append" in asked:
             return json.dumps(await self.append_once(asked["append"].encode())).encode()
-        if asked["read"] > self.led.end:
-            raise InvalidInput("offset", "is beyond the end", f"after a restore, use {self.led.end}")
         found = await self.led.read(asked["read"])
         messages = [[offset, record.decode()] for offset, record in found.records]
         return json.dumps([messages, found.next]).encode()

@@ -130,7 +130,8 @@ async def append(addresses, text):
     """Append a record to every partition, and return each partition's epoch, records and leader."""
     async with asyncio.timeout(WAIT_S), PartitionClient("topic", addresses) as client:
         return [
-            json.loads(await client.ask(n, f"{text} {n}".encode(), **REPEATED)) | {"leader": client.table.at(n).leader}
+            json.loads(await client.ask(n, f"{text} {n}".encode(), **REPEATED))
+            | {"leader": client.table.at(n).leader}
             for n in range(PARTITIONS)
         ]
 

@@ -16,6 +16,7 @@ from tests.mutants.catalogue.elections import ELECTIONS
 from tests.mutants.catalogue.engines import ENGINES
 from tests.mutants.catalogue.etcd import ETCD
 from tests.mutants.catalogue.fences import FENCES
+from tests.mutants.catalogue.flow_control import FLOW_CONTROL
 from tests.mutants.catalogue.frameworks import FRAMEWORKS
 from tests.mutants.catalogue.gates import GATES
 from tests.mutants.catalogue.guests import GUESTS
@@ -123,6 +124,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *STANDBY_MINIMUM,
     *STOP_SNAPSHOTS,
     *DATA_CLIENTS,
+    *FLOW_CONTROL,
     *PAXOS,
     *TOPOLOGIES,
 )

@@ -35,8 +35,8 @@ DATA_CLIENTS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a log executes requests without its lease",
         "recipes/partition_logs/answering.py",
-        " or not self._partitions.is_named:",
-        ":",
+        "or not self._partitions.is_named",
+        "",
         (REQUESTS,),
     ),
     Mutant(

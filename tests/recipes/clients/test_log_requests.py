@@ -62,7 +62,9 @@ async def test_requests_before_and_during_an_outage_are_executed_once_and_in_ord
         assert last_epoch == [0, 1, 2, 3, 4]
 
 
-async def test_a_node_that_leads_again_does_not_ask_an_old_client_to_repeat_twice(tmp_path, gate, monkeypatch):
+async def test_a_node_that_leads_again_does_not_ask_an_old_client_to_repeat_twice(
+    tmp_path, gate, monkeypatch
+):
     monkeypatch.setattr(clients, "ClientAsks", lambda version, name, **_: ClientAsks(version, name))
     frames = []
     take = PartitionClient._take
@@ -107,7 +109,8 @@ async def test_a_former_leader_does_not_reject_an_offset_from_its_successor(tmp_
         draining = asyncio.create_task(former.drain())
         await until(lambda: any(0 in log.nodes[name]._led.led for name in "bc"))
         (successor,) = (log.nodes[name]._led.led[0] for name in "bc" if 0 in log.nodes[name]._led.led)
-        offset = await successor.append([b"1", b"2"]) + 2
+        successor.leader.append([b"1", b"2"])
+        offset = successor.end
         assert former._led.led[0] is led
         assert offset > led.end
         with pytest.raises(OutcomeUnknown):
