@@ -13,9 +13,7 @@ async def main(messages):
             partition = zlib.crc32(message.encode()) % 3
             request = json.dumps({"append": message}).encode()
             offset = json.loads(await client.ask(partition, request, idempotent=True))
-            print(
-                f"{message}: partition {partition}, offset {offset}, from {client.table.at(partition).leader}"
-            )
+            print(f"{message}: partition {partition}, offset {offset}")
 
 
 asyncio.run(main(sys.argv[1:]))

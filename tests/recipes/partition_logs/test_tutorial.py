@@ -47,7 +47,7 @@ class Shell:
 
 def alike(text):
     """Without offsets and leaders: they depend on how quickly the brokers came up."""
-    return re.sub(r"offset \d+, from \w", "offset N, from L", text).splitlines()
+    return re.sub(r"(?<=offset )\d+|(?<=from )\w", "?", text).splitlines()
 
 
 @pytest.mark.slow
