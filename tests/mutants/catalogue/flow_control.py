@@ -82,6 +82,13 @@ FLOW_CONTROL: Final[tuple[Mutant, ...]] = (
         (suite(f"{REPEATING}::test_drains_and_a_rolling_restart_leave_no_outcome_unknown"),),
     ),
     Mutant(
+        "traffic: the end of a drain interrupts requests",
+        "recipes/partition_logs/comparing.py",
+        "await self._before_return()",
+        "pass",
+        (suite(f"{REPEATING}::test_drains_and_a_rolling_restart_leave_no_outcome_unknown"),),
+    ),
+    Mutant(
         "traffic: a read beyond the end returns nothing",
         "recipes/partition_logs/led.py",
         "if offset > (end := self.end):",

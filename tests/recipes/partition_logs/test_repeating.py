@@ -11,6 +11,7 @@ import pytest
 from incumbent.errors import OutcomeUnknown
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.partition_logs import PartitionClient, answering, sending
+from incumbent.recipes.partition_logs import node as log_node
 from incumbent.recipes.partition_logs.frames import (
     AskAgain,
     NodeStops,
@@ -216,10 +217,26 @@ async def test_node_does_not_report_an_appended_request_as_unseen(tmp_path, monk
         assert await numbers_in(client) == [0]
 
 
+class SlowTopic(Topic):
+    """Takes long enough that a busy partition always has requests in progress."""
+
+    async def answer(self, request):
+        response = await super().answer(request)
+        await asyncio.sleep(0.01 * (1 + hash(request) % 7))
+        return response
+
+
 @pytest.mark.slow
 async def test_drains_and_a_rolling_restart_leave_no_outcome_unknown(tmp_path, monkeypatch):
-    for module, name in ((answering, "FINISH_S"), (answering, "HANDOVER_S"), (sending, "FORMER_LEADER_S")):
-        monkeypatch.setattr(module, name, 20)  # a busy machine must not end these waits
+    monkeypatch.setattr(installations, "Topic", SlowTopic)
+    waits = (
+        (answering, "FINISH_S"),
+        (log_node, "FINISH_S"),
+        (answering, "HANDOVER_S"),
+        (sending, "FORMER_LEADER_S"),
+    )
+    for module, name in waits:
+        monkeypatch.setattr(module, name, 20)  # a busy machine must not end them
     numbers, is_done = count(), False
 
     async def produce():
@@ -227,7 +244,7 @@ async def test_drains_and_a_rolling_restart_leave_no_outcome_unknown(tmp_path, m
             await client.ask(0, b"%d" % next(numbers))
 
     async def served_by(name):
-        await until(lambda: client.table.at(0).leader == name and len(client.table.at(0).in_sync) >= 2)
+        await until(lambda: client.table.at(0).leader == name)
         await client.ask(0, b"%d" % next(numbers))
 
     async with (
@@ -238,14 +255,14 @@ async def test_drains_and_a_rolling_restart_leave_no_outcome_unknown(tmp_path, m
         async with asyncio.TaskGroup() as producers:
             for _ in range(16):
                 producers.create_task(produce())
-            for drains in (False, True):
-                await served_by("a")
-                await log.ready()
-                if drains:
-                    await log.nodes["a"].drain()
-                await log.stop("a")
-                await served_by("b")
-                log.start("a")
+            await served_by("a")
+            await log.nodes["a"].drain()
+            await served_by("b")
+            await log.nodes["a"].lead_again()
+            await served_by("a")
+            await log.stop("a")
+            await served_by("b")
+            log.start("a")
             await served_by("a")
             is_done = True
         assert await numbers_in(client) == list(range(next(numbers)))

@@ -79,6 +79,9 @@ class LinkProbe(msgspec.Struct, frozen=True, array_like=True, tag="probe"):
     """Sent to followers regularly. They send it back, and also send one when `disk_full` changes."""
 
     disk_full: bool = False
+    # From a follower: it is about to lead again. From the leader: it has finished the requests that this would
+    # interrupt. Release 0.8.0 ignores it.
+    handover: bool = False
 
 
 class TableNews(msgspec.Struct, frozen=True, array_like=True, tag="table"):

@@ -45,6 +45,8 @@ class NodeStream(MessageStream[PartitionFrame]):
         self.told = -1  # the version of the table that the other side has heard of here
         self.takes_redirects = False  # as in ClientAsks
         self.kept_bytes = 0  # of responses that wait for this node's lease
+        self.preparing: asyncio.Task[None] | None = None  # the handover that this follower has announced
+        self.prepared = asyncio.Event()  # this leader has confirmed an announced handover
         self.refusal = ""  # why the other side does not want this one
         self.starts = dict[int, int]()
         """By partition whose log was compared: the start that the follower was last sent."""
