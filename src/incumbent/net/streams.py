@@ -31,13 +31,19 @@ STALLED_S: Final = 10.0
 """A full stream is closed if its peer reads nothing for this long, because the waiting work may hold locks."""
 REQUESTS_MAX: Final = 1024
 REQUEST_BYTES_MAX: Final = 16 << 20
-"""A client's requests that are waiting or in progress. At either limit, its next frame is not taken."""
+"""A client's requests that are waiting or in progress. At either limit, its next frame is not taken.
+Clients keep to these limits themselves, because Linux closes a connection whose peer reads nothing for five seconds."""
 CLIENT_BYTES_MAX: Final = BUFFER_BYTES_MAX + REQUEST_BYTES_MAX + 3 * MESSAGE_FRAME_BYTES_MAX
 """The most that one client's connection holds on a node: 128 MiB. The three frames are the request that crosses the
 limit, one that is not taken yet, and room for the transport's buffers."""
 LINGER_S: Final = 0.5
 TLS_HANDSHAKE: Final = b"\x16\x03"
 """How a TLS connection starts. As the length of a frame it would exceed the limit."""
+
+
+def is_at_limit(requests: int, size: int) -> bool:
+    """Whether a node takes no more from a client that has this many requests in progress, of `size` bytes in all."""
+    return requests >= REQUESTS_MAX or size >= REQUEST_BYTES_MAX
 
 
 class MessageStream(asyncio.Protocol, Generic[F]):
@@ -161,7 +167,7 @@ class MessageStream(asyncio.Protocol, Generic[F]):
         """Count a client's requests, of `size` bytes in all, as in progress until `finished` is called."""
         self._requests += count
         self._request_bytes += size
-        if self._requests >= REQUESTS_MAX or self._request_bytes >= REQUEST_BYTES_MAX:
+        if is_at_limit(self._requests, self._request_bytes):
             self._is_held = True
 
     def finished(self, count: int, size: int) -> None:
@@ -177,7 +183,7 @@ class MessageStream(asyncio.Protocol, Generic[F]):
 
     def _release(self) -> None:
         self._is_releasing = False
-        is_busy = self._requests >= REQUESTS_MAX or self._request_bytes >= REQUEST_BYTES_MAX
+        is_busy = is_at_limit(self._requests, self._request_bytes)
         if not (is_busy or self.is_slow or self.closed.is_set()):
             self._is_held = False
             self._take_received()

@@ -103,11 +103,32 @@ FLOW_CONTROL: Final[tuple[Mutant, ...]] = (
         (suite(f"{REQUESTS}::test_a_former_leader_does_not_reject_an_offset_from_its_successor"),),
     ),
     Mutant(
+        "traffic: a log's client sends more than the node reads",
+        "recipes/partition_logs/sending.py",
+        "is_busy or self.is_slow",
+        "self.is_slow",
+        (suite(f"{FLOW}::test_client_sends_only_what_a_busy_node_reads"),),
+    ),
+    Mutant(
+        "traffic: a standby's client sends more than the leader reads",
+        "recipes/standby/client.py",
+        " or is_at_limit(sent, self._sent_bytes)",
+        "",
+        (suite(f"{FLOW}::test_standby_takes_few_commands_from_a_client_while_it_cannot_commit"),),
+    ),
+    Mutant(
         "traffic: a log's client sends to a slow node",
         "recipes/partition_logs/sending.py",
-        " or stream.is_slow",
-        "",
+        "is_busy or self.is_slow",
+        "is_busy",
         (suite(f"{FLOW}::test_large_requests_wait_in_the_client_while_the_service_is_busy"),),
+    ),
+    Mutant(
+        "traffic: busy partitions starve the others",
+        "recipes/partition_logs/sending.py",
+        "is_busy = self._is_reserved or ",
+        "is_busy = ",
+        (suite(f"{FLOW}::test_partitions_take_turns_when_a_client_is_at_its_limit"),),
     ),
     Mutant(
         "traffic: a service continues for a client that is not reading",
@@ -161,7 +182,7 @@ FLOW_CONTROL: Final[tuple[Mutant, ...]] = (
     Mutant(
         "traffic: a standby's client ignores the size of responses",
         "recipes/standby/client.py",
-        "room = self._window - (len(self._waiting) - len(self._unsent))",
+        "room = self._window - sent",
         "room = ORDERS_SENT_MAX",
         (suite(f"{FLOW}::test_responses_and_outputs_of_a_standby_wait_for_their_readers"),),
     ),

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 from collections import deque
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from unittest.mock import Mock
 
 import pytest
 
 from incumbent.errors import OutcomeUnknown
 from incumbent.net import streams
-from incumbent.recipes.partition_logs import PartitionClient, answering
+from incumbent.recipes.partition_logs import PartitionClient, answering, sending
+from incumbent.recipes.partition_logs.pacing import paced
 from incumbent.recipes.standby import StandbyClient, active, answers
+from incumbent.recipes.standby import client as standby_client
 from incumbent.recipes.standby.frames import Answers
 from incumbent.recipes.standby.sequencer import OrderAnswer, OrderStatus
 from tests.recipes.clients import installations
@@ -28,6 +32,13 @@ CUT = "closed a connection"
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
     scale_limits(monkeypatch.setattr, SCALE)
+
+
+@pytest.fixture
+def unlimited_clients(monkeypatch):
+    """Like those of release 0.8.0, they leave it to the node to limit their requests."""
+    for module in (sending, standby_client):
+        monkeypatch.setattr(module, "is_at_limit", lambda *_: False)
 
 
 class Poller:
@@ -77,6 +88,7 @@ def ask_all(client, requests):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("unlimited_clients")
 async def test_polls_that_end_together_wait_for_a_client_that_is_not_reading(tmp_path, poller, caplog):
     polls = [b"poll %d" % number for number in range(streams.REQUESTS_MAX + 100)]
     async with connected(tmp_path) as (log, client, near, far):
@@ -97,13 +109,28 @@ async def test_polls_that_end_together_wait_for_a_client_that_is_not_reading(tmp
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("size", [1000, SIZE])
+async def test_client_sends_only_what_a_busy_node_reads(tmp_path, poller, size):
+    """Otherwise Linux would close the connection after five seconds."""
+    taken = min(streams.REQUESTS_MAX, streams.REQUEST_BYTES_MAX // size)
+    async with connected(tmp_path) as (_, client, near, _):
+        asking = ask_all(client, [b"poll".ljust(size)] * (taken + 10))
+        await until(lambda: len(poller.begun) > taken)
+        assert near._unanswered == taken
+        poller.gate.set()
+        assert await asking == [bytes(SIZE)] * (taken + 10)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("unlimited_clients")
 async def test_large_requests_wait_in_the_client_while_the_service_is_busy(tmp_path, poller, caplog):
     polls = [(b"poll %d" % number).ljust(SIZE) for number in range(640)]
     async with connected(tmp_path) as (_, client, near, far):
         asking = ask_all(client, polls)
-        await until(lambda: near.is_slow and far._request_bytes >= streams.REQUEST_BYTES_MAX)
+        await until(lambda: len(poller.begun) > streams.REQUEST_BYTES_MAX // SIZE)
         await asyncio.sleep(0.1)
         assert len(poller.begun) == 1 + streams.REQUEST_BYTES_MAX // SIZE
+        assert near.is_slow
         assert held_bytes(far) <= streams.CLIENT_BYTES_MAX
         poller.gate.set()  # now both directions are busy
         assert await asking == [bytes(SIZE)] * len(polls)
@@ -123,7 +150,22 @@ async def test_waiting_polls_do_not_block_other_requests(tmp_path, poller):
 
 
 @pytest.mark.slow
-async def test_stalled_client_is_disconnected_so_that_its_requests_finish(tmp_path, poller, monkeypatch):
+async def test_partitions_take_turns_when_a_client_is_at_its_limit(tmp_path, poller, monkeypatch):
+    async def repeat(partition):
+        for _ in range(20):
+            await client.ask(partition, b"%d" % partition)
+
+    monkeypatch.setattr(streams, "REQUESTS_MAX", 1)
+    async with connected(tmp_path) as (log, client, _, _):
+        await until(lambda: len(log.nodes["a"]._led.led) == 3)
+        await asyncio.gather(*map(repeat, range(3)))
+    assert poller.begun[1:] == [b"0", b"1", b"2"] * 20
+
+
+@pytest.mark.slow
+async def test_stalled_client_is_disconnected_so_that_its_requests_finish(
+    tmp_path, poller, monkeypatch, caplog
+):
     monkeypatch.setattr(streams, "STALLED_S", 0.05)
     async with connected(tmp_path) as (_, client, near, _):
         asking = ask_all(client, [b"poll"] * 500)
@@ -133,6 +175,26 @@ async def test_stalled_client_is_disconnected_so_that_its_requests_finish(tmp_pa
         await until(lambda: poller.responses == 500)
         near.pause(reading=True)
         assert isinstance((await asking)[-1], OutcomeUnknown)
+    assert CUT in caplog.text
+
+
+async def test_response_after_a_timeout_in_the_service_is_freed_without_the_collector():
+    class Response:
+        pass
+
+    async def answer():
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0):
+                await asyncio.Event().wait()
+        return Response()
+
+    gc.disable()
+    try:
+        response = weakref.ref(await paced(Mock(is_full=False), answer()))
+        await asyncio.sleep(0)
+        assert response() is None
+    finally:
+        gc.enable()
 
 
 async def test_responses_that_wait_for_the_lease_are_bounded():
@@ -159,20 +221,25 @@ async def test_responses_and_outputs_of_a_standby_wait_for_their_readers(tmp_pat
         async with replicas.client() as client, aclosing(client.outputs()) as outputs:
             await client.send(b"")
             await anext(outputs)
-            sending = asyncio.gather(*(client.send(b"") for _ in range(500)))
+            commands = asyncio.gather(*(client.send(b"") for _ in range(500)))
             await until(lambda: replicas.machines["a"].total > 1)
             client._stream.pause(reading=False)
             await asyncio.sleep(0.1)
             for stream in replicas.standbys["a"]._server._clients:
                 assert held_bytes(stream) <= streams.CLIENT_BYTES_MAX
             client._stream.pause(reading=True)
-            assert await sending == [(bytes(SIZE),)] * 500
+            assert await commands == [(bytes(SIZE),)] * 500
             assert [(await anext(outputs)).number for _ in range(500)] == list(range(1, 501))
     assert CUT not in caplog.text
 
 
 @pytest.mark.slow
-async def test_standby_takes_few_commands_from_a_client_while_it_cannot_commit(tmp_path):
+@pytest.mark.parametrize("is_client_limited", [True, False])
+async def test_standby_takes_few_commands_from_a_client_while_it_cannot_commit(
+    tmp_path, request, is_client_limited
+):
+    if not is_client_limited:
+        request.getfixturevalue("unlimited_clients")
     async with asyncio.timeout(WAIT_S), steady(tmp_path, "", minimum=2) as replicas:
         await replicas.start_in_order("ab")
         async with replicas.client() as client:
@@ -180,12 +247,13 @@ async def test_standby_takes_few_commands_from_a_client_while_it_cannot_commit(t
             await replicas.stop("b")
             log = replicas.standbys["a"]._state.log
             before, client._window = log.end, 1024  # as after many small commands
-            sending = asyncio.gather(*(client.send(b"1".ljust(SIZE)) for _ in range(200)))
+            commands = asyncio.gather(*(client.send(b"1".ljust(SIZE)) for _ in range(200)))
             await until(lambda: log.end - before >= streams.REQUEST_BYTES_MAX // SIZE)
             await asyncio.sleep(0.1)
             assert (log.end - before) * SIZE < 2 * streams.REQUEST_BYTES_MAX
+            assert (client._sent_bytes < 2 * streams.REQUEST_BYTES_MAX) == is_client_limited
             replicas.start("b")
-            assert await sending == [(b"%d" % total,) for total in range(1, 201)]
+            assert await commands == [(b"%d" % total,) for total in range(1, 201)]
 
 
 def test_responses_beyond_the_queues_limit_are_reported_as_lost(monkeypatch):
@@ -205,13 +273,13 @@ def test_responses_beyond_the_queues_limit_are_reported_as_lost(monkeypatch):
 async def test_repeated_commands_keep_their_numbers_if_a_later_one_has_its_response():
     client, stream = StandbyClient("total", ["127.0.0.1:1"]), Mock(is_slow=True)
     client._finder, client._opened = Mock(stream=stream), True
-    sending = [asyncio.create_task(client.send(b"%d" % number)) for number in (1, 2, 3)]
+    commands = [asyncio.create_task(client.send(b"%d" % number)) for number in (1, 2, 3)]
     await asyncio.sleep(0)
     stream.is_slow = False
     client._on_frame(Answers(client._session, (OrderAnswer(2),)))
     frames = [call.args[0] for call in stream.send.call_args_list]
     assert [(frame.first, frame.orders) for frame in frames] == [(1, (b"1",)), (3, (b"3",))]
-    for task in sending:
+    for task in commands:
         task.cancel()
 
 

@@ -16,10 +16,11 @@ from incumbent.recipes.partition_logs.leading import NodeStream
 @types.coroutine
 def paced(stream: NodeStream, work: Coroutine[Any, Any, bytes]) -> Generator[Any, None, bytes]:
     """Await `work`, but extend each of its waits for as long as `stream` is full."""
+    error: BaseException | None
     try:
         awaited = work.send(None)
         while True:
-            error: BaseException | None = None
+            error = None
             try:
                 yield awaited
             except (Exception, asyncio.CancelledError) as raised:
@@ -36,3 +37,5 @@ def paced(stream: NodeStream, work: Coroutine[Any, Any, bytes]) -> Generator[Any
     except GeneratorExit:
         work.close()
         raise
+    finally:
+        error = None  # its traceback has this frame, and the cycle would keep the response in memory

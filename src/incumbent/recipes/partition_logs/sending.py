@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Container
+from collections.abc import Callable, Container
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from incumbent.errors import InvalidInput, OutcomeUnknown
-from incumbent.recipes.partition_logs.frames import PartitionRequest
+from incumbent.net.streams import is_at_limit
+from incumbent.recipes.partition_logs.frames import PartitionFrame, PartitionRequest
 from incumbent.recipes.partition_logs.leading import NodeStream
 
 ASK_AGAIN_S: Final = 0.02
@@ -22,8 +23,41 @@ FORMER_LEADER_S: Final = 1.0
 """How long a former leader that is still connected has to report which requests its service never saw."""
 
 
+class RequestStream(NodeStream):
+    """A client's end of a connection. `on_room` is called when requests that had to wait may fit."""
+
+    def __init__(
+        self, on_frame: Callable[[Any, PartitionFrame], None], on_room: Callable[[Any], None]
+    ) -> None:
+        super().__init__(on_frame, on_drained=on_room)
+        self._unanswered = 0
+        self._unanswered_bytes = 0
+        self._is_reserved = False  # new room goes to the requests that have waited for it
+
+    @property
+    def has_room(self) -> bool:
+        is_busy = self._is_reserved or is_at_limit(self._unanswered, self._unanswered_bytes)
+        return not (is_busy or self.is_slow or self.closed.is_set())
+
+    def send_request(self, request: PartitionRequest) -> None:
+        self._unanswered += 1
+        self._unanswered_bytes += len(request.body)
+        self.send(request)
+
+    def request_ended(self, size: int) -> None:
+        if not self._is_reserved and is_at_limit(self._unanswered, self._unanswered_bytes):
+            self._is_reserved = True
+            asyncio.get_running_loop().call_soon(self._offer_room)
+        self._unanswered -= 1
+        self._unanswered_bytes -= size
+
+    def _offer_room(self) -> None:
+        self._is_reserved = False
+        self._on_drained(self)
+
+
 class LeaderRoute(NamedTuple):
-    stream: NodeStream | None  # None without a leader, or without a connection to it
+    stream: RequestStream | None  # None without a leader, or without a connection to it
     epoch: int
 
 
@@ -52,7 +86,7 @@ class RequestQueue:
 
     def remove(self, number: int) -> bool:
         """Forget a request that has ended. Returns whether any are left."""
-        if self._sent.pop(number, None) is None:
+        if self._pop_sent(number) is None:
             self._returned.pop(number, None)
             self._unsent.pop(number, None)
         if self._timer is not None:
@@ -67,7 +101,7 @@ class RequestQueue:
         self._move_if_settled()
 
     def redirected(self, number: int, *, was_seen: bool) -> None:
-        if (asked := self._sent.pop(number, None)) is not None:
+        if (asked := self._pop_sent(number)) is not None:
             self._take_back(asked, was_seen=was_seen)
             if self._timer is None:
                 self._resume_in(ASK_AGAIN_S)
@@ -75,9 +109,9 @@ class RequestQueue:
 
     def leader_stopped(self, seen: Container[int]) -> None:
         """The leader will never start any request other than those in `seen`. Call `follow` next."""
-        sent, self._sent = self._sent, {}
-        for number, asked in sent.items():
+        for number, asked in tuple(self._sent.items()):
             self._take_back(asked, was_seen=number in seen)
+            self._pop_sent(number)
 
     def reject(self, error: InvalidInput) -> None:
         """No node accepts this client."""
@@ -98,11 +132,17 @@ class RequestQueue:
 
     def _send(self, asked: AskedRequest) -> bool:
         stream, epoch = self.route
-        if self._timer is not None or stream is None or stream.is_slow or stream.closed.is_set():
+        if self._timer is not None or stream is None or not stream.has_room:
             return False
         self._sent[asked.number] = asked
-        stream.send(PartitionRequest(asked.number, asked.partition, epoch, asked.body))
+        stream.send_request(PartitionRequest(asked.number, asked.partition, epoch, asked.body))
         return True
+
+    def _pop_sent(self, number: int) -> AskedRequest | None:
+        asked = self._sent.pop(number, None)
+        if asked is not None and self.route.stream is not None:
+            self.route.stream.request_ended(len(asked.body))
+        return asked
 
     def _take_back(self, asked: AskedRequest, *, was_seen: bool) -> None:
         asked.may_be_applied |= was_seen
