@@ -243,7 +243,7 @@ async def test_a_routed_request_that_returns_a_failing_coroutine_is_retried():
     ],
 )
 async def test_a_partition_request_is_rejected_only_if_the_service_did_not_run(begin, response):
-    leading, stream = Mock(led={0: Mock(service=None, epoch=1)}), Mock(is_full=False)
+    leading, stream = Mock(led={0: Mock(service=None, number=0, epoch=1)}), Mock(is_full=False)
     requests = PartitionRequests("a", Mock(), leading, Mock(read_error=None), begin)
     await requests._answer(stream, Mock(partition=0, epoch=1, body=b"x"))
     assert isinstance(stream.send.call_args.args[0], response)
