@@ -11,6 +11,7 @@ from incumbent.errors import InvalidInput, OutcomeUnknown
 from incumbent.recipes.partition_logs import PartitionClient
 from incumbent.recipes.partition_logs import client as clients
 from incumbent.recipes.partition_logs.frames import AskAgain, ClientAsks, Redirected
+from incumbent.recipes.partitions.node import Partitions
 from tests.recipes.clients.installations import WAIT_S, EngineService, Log, Topic, running, until
 
 pytestmark = pytest.mark.slow
@@ -103,9 +104,16 @@ async def test_reading_beyond_the_end_raises(tmp_path):
 async def test_a_former_leader_does_not_reject_an_offset_from_its_successor(tmp_path, monkeypatch):
     async with running(Log(tmp_path, EngineService())) as log:
         former = log.nodes["a"]
-        await until(lambda: 0 in former._led.led)
+        await until(lambda: 0 in former._led.led and former._led.led[0].committed)
+        await log.ready()
         led = former._led.led[0]
-        monkeypatch.setattr(former._partitions, "_hear", lambda _: None)  # the next table is delayed
+        hear = Partitions._hear
+
+        def hear_on_others(partitions, table):
+            if partitions is not former._partitions:
+                hear(partitions, table)
+
+        monkeypatch.setattr(Partitions, "_hear", hear_on_others)
         draining = asyncio.create_task(former.drain())
         await until(lambda: any(0 in log.nodes[name]._led.led for name in "bc"))
         (successor,) = (log.nodes[name]._led.led[0] for name in "bc" if 0 in log.nodes[name]._led.led)
