@@ -105,7 +105,7 @@ FLOW_CONTROL: Final[tuple[Mutant, ...]] = (
     Mutant(
         "traffic: a log's client sends more than the node reads",
         "recipes/partition_logs/sending.py",
-        "is_busy or self.is_slow",
+        "self.is_busy or self.is_slow",
         "self.is_slow",
         (suite(f"{FLOW}::test_client_sends_only_what_a_busy_node_reads"),),
     ),
@@ -119,15 +119,15 @@ FLOW_CONTROL: Final[tuple[Mutant, ...]] = (
     Mutant(
         "traffic: a log's client sends to a slow node",
         "recipes/partition_logs/sending.py",
-        "is_busy or self.is_slow",
-        "is_busy",
+        "self.is_busy or self.is_slow",
+        "self.is_busy",
         (suite(f"{FLOW}::test_large_requests_wait_in_the_client_while_the_service_is_busy"),),
     ),
     Mutant(
         "traffic: busy partitions starve the others",
         "recipes/partition_logs/sending.py",
-        "is_busy = self._is_reserved or ",
-        "is_busy = ",
+        "self._is_offering = True",
+        "self.is_busy = False",
         (suite(f"{FLOW}::test_partitions_take_turns_when_a_client_is_at_its_limit"),),
     ),
     Mutant(

@@ -7,9 +7,10 @@ the client's next request could overtake the repetition.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
-from typing import Any, Final
+from types import CoroutineType
+from typing import Final
 
 from incumbent.errors import Compacted, DiskFull, InvalidInput, MemberGone, NotOwner, OutcomeUnknown
 from incumbent.recipes.partition_logs.comparing import CheckedPartitions
@@ -193,7 +194,14 @@ class PartitionRequests:
             _finish(stream, request, self._redirect(stream, request, was_seen=False))
             return
         try:
-            body = _checked(await paced(stream, self._call_service(led, request.body)))
+            if led.service is None:
+                led.service = callbacks.call("begin", self._begin, led)
+            # The InvalidInput of `call_async` would report to the client that nothing was done.
+            work: Awaitable[bytes] = led.service.answer(request.body)
+            body = await paced(stream, work if type(work) is CoroutineType else _awaiting(work))
+            if type(body) is not bytes:
+                body = await paced(stream, callbacks.awaited(body))
+            _check_response(body)
             try:
                 self._partitions.check(led.number, led.epoch)  # the lease may have ended meanwhile
             except NotOwner:
@@ -217,13 +225,6 @@ class PartitionRequests:
                 answer = self._redirect(stream, request, was_seen=True)
         _finish(stream, request, answer)
 
-    async def _call_service(self, led: LedPartition, request: bytes) -> Any:
-        if led.service is None:
-            led.service = callbacks.call("begin", self._begin, led)
-        # The InvalidInput of `call_async` would report to the client that nothing was done.
-        body = await led.service.answer(request)
-        return body if type(body) is bytes else await callbacks.awaited(body)
-
     async def _wait_for_lease(self, stream: NodeStream, size: int) -> None:
         """If the lease returns, a response of `size` bytes can still be sent."""
         if stream.kept_bytes + size <= KEPT_BYTES_MAX:
@@ -239,10 +240,13 @@ def _finish(stream: NodeStream, request: PartitionRequest, answer: PartitionFram
     stream.finished(1, len(request.body))
 
 
-def _checked(body: bytes) -> bytes:
+async def _awaiting(work: Awaitable[bytes]) -> bytes:
+    return await work
+
+
+def _check_response(body: bytes) -> None:
     """A client would close the connection at any other response."""
     if not isinstance(body, (bytes, bytearray, memoryview)):
         raise TypeError(f"answer() returned {type(body).__name__}, not bytes")
     if len(body) > BODY_BYTES_MAX:
         raise ValueError(f"answer() returned {len(body)} bytes; the limit is {BODY_BYTES_MAX}")
-    return body

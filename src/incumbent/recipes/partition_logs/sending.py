@@ -32,27 +32,29 @@ class RequestStream(NodeStream):
         super().__init__(on_frame, on_drained=on_room)
         self._unanswered = 0
         self._unanswered_bytes = 0
-        self._is_reserved = False  # new room goes to the requests that have waited for it
+        self.is_busy = False  # from reaching the limit until the requests that waited have had their turn
+        self._is_offering = False  # `_offer_room` is scheduled
 
-    @property
-    def has_room(self) -> bool:
-        is_busy = self._is_reserved or is_at_limit(self._unanswered, self._unanswered_bytes)
-        return not (is_busy or self.is_slow or self.closed.is_set())
-
-    def send_request(self, request: PartitionRequest) -> None:
+    def send_request(self, request: PartitionRequest) -> bool:
+        """Returns False if the request has to wait."""
+        if self.is_busy or self.is_slow or self.closed.is_set():
+            return False
         self._unanswered += 1
         self._unanswered_bytes += len(request.body)
+        self.is_busy = is_at_limit(self._unanswered, self._unanswered_bytes)
         self.send(request)
+        return True
 
     def request_ended(self, size: int) -> None:
-        if not self._is_reserved and is_at_limit(self._unanswered, self._unanswered_bytes):
-            self._is_reserved = True
-            asyncio.get_running_loop().call_soon(self._offer_room)
         self._unanswered -= 1
         self._unanswered_bytes -= size
+        if self.is_busy and not self._is_offering:
+            self._is_offering = True
+            asyncio.get_running_loop().call_soon(self._offer_room)
 
     def _offer_room(self) -> None:
-        self._is_reserved = False
+        self._is_offering = False
+        self.is_busy = is_at_limit(self._unanswered, self._unanswered_bytes)
         self._on_drained(self)
 
 
@@ -132,10 +134,11 @@ class RequestQueue:
 
     def _send(self, asked: AskedRequest) -> bool:
         stream, epoch = self.route
-        if self._timer is not None or stream is None or not stream.has_room:
+        if self._timer is not None or stream is None:
+            return False
+        if not stream.send_request(PartitionRequest(asked.number, asked.partition, epoch, asked.body)):
             return False
         self._sent[asked.number] = asked
-        stream.send_request(PartitionRequest(asked.number, asked.partition, epoch, asked.body))
         return True
 
     def _pop_sent(self, number: int) -> AskedRequest | None:
