@@ -196,6 +196,7 @@ async def test_orders_wait_for_the_minimum_of_replicas(tmp_path, caplog, monkeyp
         await asyncio.sleep(0.3)
         assert not sent.done()
         assert caplog.text.count("only a;") == 1
+        assert "minimum=1 and lower_minimum=True" in caplog.text
         replicas.start("b")
         assert await sent == (b"1",)
 

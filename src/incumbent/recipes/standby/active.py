@@ -15,7 +15,7 @@ from incumbent.recipes.log.insync import REPLICAS_MAX, ProcessId
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import FollowerMessage, first_that_fit
 from incumbent.recipes.standby.answers import AnswerQueue
-from incumbent.recipes.standby.cell import StandbyCell
+from incumbent.recipes.standby.cell import StandbyCell, shortage
 from incumbent.recipes.standby.frames import (
     ApplyQuery,
     ApplyReport,
@@ -156,8 +156,8 @@ class ActiveReplica:
         elif self._enough_s is not None and now - self._enough_s > ALONE_S:
             self._enough_s = None
             logger.warning(
-                "writes are blocked: a commit needs %d replicas in sync, but has only %s; start the others",
-                known.minimum, " and ".join(sorted(known.in_sync)),
+                "writes are blocked with only %s; %s",
+                " and ".join(sorted(known.in_sync)), shortage(len(known.in_sync), known.minimum),
             )  # fmt: skip
 
     def end(self) -> None:
