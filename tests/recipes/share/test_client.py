@@ -105,6 +105,26 @@ def test_each_blocking_key_has_one_thread(url):
     until(lambda: not any(thread.is_alive() for thread in ours))
 
 
+def test_keys_beyond_the_limit_of_threads_are_reported_and_wait_for_another_worker(url, capsys, monkeypatch):
+    monkeypatch.setattr(worker, "THREADS_MAX", 2)
+    started = set()
+
+    def work(key, term):
+        started.add(key)
+        idle(key, term)
+
+    with working(url, work):
+        until(
+            lambda: (
+                "Nobody owns 1 key, because there are too few threads"
+                in cli(capsys, "why", url, "share/s")[1]
+            )
+        )
+        assert len(started) == 2
+        with working(url, work, name="x"):
+            until(lambda: len(started) == 3)
+
+
 def test_a_thread_that_hangs_keeps_its_key_and_no_other(url, client, capsys, monkeypatch):
     monkeypatch.setattr("incumbent.leadership.notice.process_stop.grace_s", 0.05)
     owners = {}

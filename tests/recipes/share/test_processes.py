@@ -82,12 +82,12 @@ def test_the_most_keys_run_on_one_worker_and_on_ten(engine, tmp_path):
         WorkerFleet(url, tmp_path, ttl_s=30, step_s=1, refresh_s=5) as fleet,
     ):
         fleet.set_keys(numbered(0, keys_max(url)))
-        fleet.start(names[0], "idle_blocking")
+        fleet.start(names[0], "idle")
         fleet.until_divided(names[:1], is_idle=True)
         for name in names[1:]:
-            fleet.start(name, "idle")
+            fleet.start(name, "idle_blocking")
         owners = fleet.until_divided(names, is_idle=True)
-        assert max(Counter(owners.values()).values()) <= 1.15 * len(fleet.keys) / len(names)
+        assert max(Counter(owners.values()).values()) * len(names) * 100 <= 115 * len(fleet.keys)
         fleet.kill(names[1])
         fleet.until_divided([names[0], *names[2:]], is_idle=True)
     fleet.check_no_overlap()

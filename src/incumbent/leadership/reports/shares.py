@@ -96,6 +96,10 @@ class ShareStatus:
             )
             yield Statement(StatementCode.NOBODY_MAY, text)
             return
+        if any(worker.report.excess for worker in self.workers):
+            text = f"Nobody owns {_counted(count, 'key')}, because there are too few threads. Start more workers, or use async work."
+            yield Statement(StatementCode.UNOWNED, text)
+            return
         keys = (key for worker in self.workers for key in worker.report.waiting_keys)
         yield Statement(StatementCode.UNOWNED, f"Nobody owns {_counted(count, 'key')}{_listed(keys, count)}.")
 

@@ -36,6 +36,8 @@ class WorkerReport(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     """The number of its keys whose work keeps raising exceptions. They don't count as owned."""
     waiting: int = 0
     """The number of keys that it should own, but hasn't got yet."""
+    excess: int = 0
+    """The number of keys that it should own, but has no thread for."""
     stuck: int = 0
     """The number of keys whose work is still running after its term. Nobody else can own them."""
     failing_keys: dict[str, str] = {}

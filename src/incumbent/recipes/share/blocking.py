@@ -48,7 +48,7 @@ class Share(BlockingRecipe[share.Share]):
         self._cluster = cluster
 
     def run(self, work: Callable[[str, Term], object]) -> None:
-        """Be a worker, and call ``work(key, term)`` in a thread for each key that this worker owns.
+        """Be a worker, and call ``work(key, term)`` in a thread for each key that this worker owns, up to 500.
 
         `work` must return once ``term.handover_requested`` is True, because its key can't move while it runs.
         See `incumbent.recipes.Share.run` for the rest.

@@ -176,6 +176,7 @@ class Share:
             group=self._group.name,
             candidate=self._group.candidate,
             call=host.call,
+            is_blocking=host.is_blocking,
         )
         await worker.run()
 

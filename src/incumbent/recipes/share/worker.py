@@ -23,9 +23,14 @@ from incumbent.recipes.share.orphans import OrphanSearch
 from incumbent.recipes.tasks import first_end, wait_at_most
 from incumbent.system.tasks import start_task
 from incumbent.system.unmocked import sleep
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
 
 REPORT_EVERY_S: Final = 1.0
 """A worker publishes its report at most this often, because every other worker then reads the group."""
+THREADS_MAX: Final = 500
+"""Blocking keys on one worker. On a busy machine, 2,000 threads that wait for the GIL have starved the lease's renewals."""
 
 
 class CallOnCluster(Protocol):
@@ -47,6 +52,7 @@ class ShareWorker:
         group: str,
         candidate: str,
         call: CallOnCluster,
+        is_blocking: bool,
     ) -> None:
         self._context = context
         self._member = member
@@ -55,6 +61,8 @@ class ShareWorker:
         self._candidate = candidate
         self._list = key_list
         self._call = call
+        self._is_blocking = is_blocking
+        self._excess = 0  # assigned keys for which it has no thread
         self._keys = dict[str, SharedKey]()
         self._adopted = set[str]()
         self._fleet = ShareFleet({}, None)
@@ -90,6 +98,7 @@ class ShareWorker:
             list_error=self._list.error,
             lag_s=self._list.lag_s,
             adopted=len(self._adopted),
+            excess=self._excess,
             is_stopping=self._is_leaving or self._is_drained,
             owned=len(by_state[KeyState.OWNED]),
             failing=len(by_state[KeyState.FAILING]),
@@ -218,8 +227,18 @@ class ShareWorker:
                 key.release()
             elif name not in self._adopted or key.state is not KeyState.WAITING:
                 key.offer()
-        for name in sorted(assigned - self._keys.keys()):
+        missing = sorted(assigned - self._keys.keys())
+        self._set_excess(max(0, len(assigned) - THREADS_MAX) if self._is_blocking else 0)
+        for name in missing[self._excess :]:
             self._start(name)
+
+    def _set_excess(self, excess: int) -> None:
+        if excess and not self._excess:
+            logger.warning(
+                "%s: this worker only runs %d of its keys, because each needs a thread; the others wait for more workers",
+                self._group, THREADS_MAX,
+            )  # fmt: skip
+        self._excess = excess
 
     def _assigned_keys(self) -> set[str]:
         fleet = self._fleet
@@ -248,7 +267,8 @@ class ShareWorker:
 
     def _may_have_orphans(self) -> bool:
         reports = self._fleet.workers.values()
-        return self._fleet.own is not None and any(report.digest != self._list.digest for report in reports)
+        has_room = self._fleet.own is not None and not (self._is_blocking and len(self._keys) >= THREADS_MAX)
+        return has_room and any(report.digest != self._list.digest for report in reports)
 
     def _unclaimed_keys(self) -> frozenset[str]:
         return self._list.keys.difference(self._keys)
