@@ -21,6 +21,7 @@ from tests.contrib.differential import until
 from tests.dashboard.processes import WAIT_S, served
 from tests.dashboard.scene import HOSTILE
 from tests.dashboard.workers import TTL_S
+from tests.recipes.share.test_client import idle, working
 from tests.servers import browser as browsers
 from tests.servers.packages import ROOT
 from tests.servers.postgres import postgres
@@ -482,6 +483,29 @@ def test_a_host_is_drained_with_its_later_processes(browser, own):
             expect(fact(page, "Leader")).to_have_text("None")
             confirm(page, "Undrain host")
             expect(fact(page, "Leader")).to_contain_text(f"-{restarted.pid}-")
+
+
+def test_a_share_is_one_row_with_its_workers_and_failing_keys(browser, own):
+    url, site = own
+
+    def work(key, term):
+        if key == "b/c":
+            raise ValueError
+        idle(key, term)
+
+    with opened(browser, site) as page, working(url, work, name="web-1"):
+        expect(page.locator("li.row")).to_have_text(
+            [re.compile(r"share/s.*Failing.*1 worker.*b/c \(ValueError")]
+        )
+        show(page, site, "share/s")
+        expect(fact(page, "Keys")).to_have_text("3")
+        expect(page.locator(f"{section('Keys')} tbody td")).to_have_text(
+            ["web-1", "2", "1 b/c", "\N{EN DASH}", "\N{EN DASH}", "Up"]
+        )
+        assert accessibility_faults(page) == []
+        screenshot(page, "share")
+        confirm(page, "Drain")
+        expect(fact(page, "Without an owner")).to_have_text("3")
 
 
 def test_a_lock_has_a_holder_and_waiters(browser, site):

@@ -6,7 +6,9 @@ import sys
 import time
 from collections import Counter
 
+import psycopg
 import pytest
+import redis
 
 from incumbent.recipes.share.names import keys_max
 from tests.recipes.share.fleet import WorkerFleet
@@ -91,3 +93,32 @@ def test_the_most_keys_run_on_one_worker_and_on_ten(engine, tmp_path):
         fleet.kill(names[1])
         fleet.until_divided([names[0], *names[2:]], is_idle=True)
     fleet.check_no_overlap()
+
+
+def count_requests(engine, url):
+    if engine == "postgresql":
+        with psycopg.connect(url) as connection:
+            return connection.execute("select sum(xact_commit) from pg_stat_database").fetchone()[0]
+    with redis.Redis.from_url(url.partition("?")[0]) as connection:
+        return connection.info("stats")["total_reads_processed"]
+
+
+@pytest.mark.parametrize("engine", ["postgresql", "redis"])
+def test_the_server_gets_no_more_requests_from_more_idle_keys(engine, tmp_path):
+    """The time spans several renewals, and the interval at which a lock's holder confirms its place."""
+    (tmp_path / "server").mkdir()
+    counts = []
+    with (
+        EVERY[engine](tmp_path / "server") as url,
+        WorkerFleet(url, tmp_path, ttl_s=30, refresh_s=5) as fleet,
+    ):
+        for key_count in 20, 2000:
+            fleet.set_keys(numbered(0, key_count))
+            for name in {"a", "b"} - fleet.processes.keys():
+                fleet.start(name, "idle")
+            fleet.until_divided("ab", is_idle=True)
+            time.sleep(12)  # PostgreSQL publishes an idle connection's statistics after 10 s
+            before = count_requests(engine, url)
+            time.sleep(32)
+            counts.append(count_requests(engine, url) - before)
+    assert 0 < counts[1] < 1.25 * counts[0], counts
