@@ -34,6 +34,10 @@ async def forever(*_):
     await asyncio.Event().wait()
 
 
+async def until_handover(_key, term):
+    await term.wait_handover()
+
+
 async def inside(manager, then=forever):
     async with manager as value:
         await then(value)
@@ -67,6 +71,7 @@ USES = {
     "ShardedStandby": lambda c, d: recipes.ShardedStandby(
         c, NAME, nodes=["a"], machine=Total, shards=2, minimum=1, **node(d)
     ).serve(),
+    "Share": lambda c, _: recipes.Share(c, NAME, ["a/b"]).run(until_handover),
     "Standby": lambda c, d: recipes.Standby(c, NAME, machine=Total(), minimum=1, **node(d)).serve(),
     "locked": lambda c, _: recipes.locked(c, NAME)(forever)(),
     "running jobs": running_jobs,
@@ -74,6 +79,7 @@ USES = {
 GROUPS = {
     "ShardedStandby": 3,
     "Semaphore": 2,
+    "Share": 2,
     "running jobs": 2,
     "CacheRing": 2,
     "PartitionLogs": 2,

@@ -98,7 +98,7 @@ def test_the_most_keys_run_on_one_worker_and_on_ten(engine, tmp_path):
 def count_requests(engine, url):
     if engine == "postgresql":
         with psycopg.connect(url) as connection:
-            return connection.execute("select sum(xact_commit) from pg_stat_database").fetchone()[0]
+            return connection.execute("select sum(xact_commit)::bigint from pg_stat_database").fetchone()[0]
     with redis.Redis.from_url(url.partition("?")[0]) as connection:
         return connection.info("stats")["total_reads_processed"]
 

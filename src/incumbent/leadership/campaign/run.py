@@ -125,7 +125,7 @@ class WaitingWork:
             self._home = asyncio.current_task()
             assert self._home is not None
             self._cancelling_before = self._home.cancelling()
-            self._task = start_task(_as_coroutine(self._work()))
+            self._task = start_task(_call(self._work))
             self._task.add_done_callback(self._on_done)
         return self
 
@@ -158,5 +158,6 @@ class WaitingWork:
         await self.stop()
 
 
-async def _as_coroutine(work: Awaitable[object]) -> object:
-    return await callbacks.awaited(await work)
+async def _call(work: Callable[[], Awaitable[object]]) -> object:
+    """Inside the task, which may be cancelled before it begins."""
+    return await callbacks.awaited(await work())
