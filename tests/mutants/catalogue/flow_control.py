@@ -133,9 +133,30 @@ FLOW_CONTROL: Final[tuple[Mutant, ...]] = (
     Mutant(
         "traffic: a service continues for a client that is not reading",
         "recipes/partition_logs/pacing.py",
-        "while stream.is_full:",
+        "while stream.is_full and pace.is_reading:",
         "while False:",
         (suite(f"{FLOW}::test_polls_that_end_together_wait_for_a_client_that_is_not_reading"),),
+    ),
+    Mutant(
+        "traffic: an append returns late for a client that is not reading",
+        "recipes/partition_logs/led.py",
+        "set_reading(is_reading=False)",
+        "pass",
+        (suite(f"{FLOW}::test_only_reads_wait_for_a_client_that_is_not_reading"),),
+    ),
+    Mutant(
+        "traffic: a request that timed out no longer counts",
+        "recipes/partition_logs/sending.py",
+        "not asked.has_response and stream is not None",
+        "False",
+        (suite(f"{FLOW}::test_requests_that_timed_out_count_until_the_node_has_finished_them"),),
+    ),
+    Mutant(
+        "traffic: a request that was cancelled on the node counts as unseen",
+        "recipes/partition_logs/answering.py",
+        "_finish(stream, request, self._redirect(stream, request, was_seen=True))",
+        "pass",
+        (suite(f"{FLOW}::test_request_whose_task_was_cancelled_on_the_node_is_not_repeated"),),
     ),
     Mutant(
         "traffic: a log takes any number of bytes from a client",

@@ -46,13 +46,24 @@ class Poller:
 
     def __init__(self):
         self.gate = asyncio.Event()
+        self.may_set = asyncio.Event()
+        self.value = None
         self.begun = []
         self.responses = 0
 
     async def answer(self, request):
         self.begun.append(request[:16])
+        if request.startswith(b"set"):
+            await self.led.read(0, wait=0)
+            await self.may_set.wait()
+            await self.led.append([request])
+            self.value = request
+        if request == b"wait":
+            await self.gate.wait()
+            self.value = request
         if not request.startswith(b"poll"):
             return b""
+        await self.led.read(0, wait=0)
         await self.gate.wait()
         self.responses += 1
         return bytes(SIZE)
@@ -60,8 +71,12 @@ class Poller:
 
 @pytest.fixture
 def poller(monkeypatch):
+    def begin(led):
+        poller.led = led
+        return poller
+
     poller = Poller()
-    monkeypatch.setattr(installations, "Topic", lambda _: poller)
+    monkeypatch.setattr(installations, "Topic", begin)
     return poller
 
 
@@ -176,6 +191,60 @@ async def test_stalled_client_is_disconnected_so_that_its_requests_finish(
         near.pause(reading=True)
         assert isinstance((await asking)[-1], OutcomeUnknown)
     assert CUT in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("request_", [b"set", b"wait"])
+async def test_only_reads_wait_for_a_client_that_is_not_reading(tmp_path, poller, monkeypatch, request_):
+    """Otherwise a later append would return first, and the service would keep the older value."""
+    async with connected(tmp_path) as (_, client, _, far):
+        append = poller.led.append
+
+        async def append_and_fill(records):
+            far.is_full = True
+            return await append(records)
+
+        monkeypatch.setattr(poller.led, "append", append_and_fill)
+        asking = ask_all(client, [request_])
+        await until(lambda: request_ in poller.begun)
+        far._writable.clear()
+        far.is_full = request_ == b"wait"
+        poller.may_set.set()
+        poller.gate.set()
+        await until(lambda: poller.value == request_)
+        await asking
+
+
+@pytest.mark.slow
+async def test_requests_that_timed_out_count_until_the_node_has_finished_them(tmp_path, poller, monkeypatch):
+    """Otherwise the node would stop reading, and Linux would close the connection."""
+    monkeypatch.setattr(streams, "REQUESTS_MAX", 3)
+    async with connected(tmp_path) as (_, client, near, _):
+        polling = ask_all(client, [b"poll"] * 3)
+        await until(lambda: len(poller.begun) == 4)
+        polling.cancel()
+        await asyncio.wait([polling])
+        polling.exception()
+        asking = ask_all(client, [b"other"])
+        await until(lambda: len(client._asked) == 1)
+        assert not client._queues[0]._sent
+        poller.gate.set()
+        assert await asking == [b""]
+        await until(lambda: near._unanswered == 0)
+
+
+@pytest.mark.slow
+async def test_request_whose_task_was_cancelled_on_the_node_is_not_repeated(tmp_path, poller):
+    """`asyncio.run` cancels these tasks together with the one that serves."""
+    async with connected(tmp_path) as (log, client, _, _):
+        asking = ask_all(client, [b"poll"])
+        await until(lambda: b"poll" in poller.begun)
+        (task,) = log.nodes["a"]._requests._answering
+        task.cancel()
+        await asyncio.wait([task])
+        log.nodes["a"]._requests.stop()
+        (result,) = await asyncio.wait_for(asking, 10)
+        assert isinstance(result, OutcomeUnknown)
 
 
 async def test_response_after_a_timeout_in_the_service_is_freed_without_the_collector():

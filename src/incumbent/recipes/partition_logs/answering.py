@@ -223,6 +223,11 @@ class PartitionRequests:
             answer = AnswerFailed(request.id, repr(error)[:200])
             if self._journal.read_error is not None:  # this node stops, and the next leader can respond
                 answer = self._redirect(stream, request, was_seen=True)
+        except GeneratorExit:
+            raise
+        except BaseException:  # such as a cancellation of all tasks: `stop` would no longer list this request
+            _finish(stream, request, self._redirect(stream, request, was_seen=True))
+            raise
         _finish(stream, request, answer)
 
     async def _wait_for_lease(self, stream: NodeStream, size: int) -> None:

@@ -14,6 +14,7 @@ from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import first_that_fit
 from incumbent.recipes.partition_logs.local import LocalLog
+from incumbent.recipes.partition_logs.pacing import set_reading
 
 OPENING: Final = b""
 """The first record of each epoch. It is the library's own, so a program's records are not empty."""
@@ -129,6 +130,7 @@ class LedPartition:
         """
         self._check()
         if end > self.committed:
+            set_reading(is_reading=False)
             future = asyncio.get_running_loop().create_future()
             heappush(self._waiting, (end, next(self._order), future))
             await future
@@ -141,6 +143,7 @@ class LedPartition:
             Compacted: `offset` is below `start`.
             OutcomeUnknown: `offset` is beyond `end`, but another epoch may have begun.
         """
+        set_reading(is_reading=True)
         if offset > (end := self.end):
             # The reader may have its offset from a new leader that this node has not learned of yet.
             if not await self._is_current(self.number, self.epoch):
@@ -239,7 +242,8 @@ class PartitionService(Protocol):
     A request that is sent with ``idempotent=True`` can arrive again, possibly at the next leader. If it appends,
     it should carry an ID, so that you can check whether its records already exist.
 
-    While a client isn't reading its responses, its requests stay suspended at their next ``await``.
+    While a client isn't reading its responses, its requests that have called `LedPartition.read` stay suspended at
+    their next ``await``, apart from the wait for a commit.
     """
 
     async def answer(self, request: bytes) -> bytes:

@@ -1,6 +1,7 @@
-"""Suspends the service's work for a client that is not reading its responses.
+"""Suspends the requests that read the log for a client that is not reading its responses.
 
 Limiting the requests that begin is not enough: hundreds of long polls can end together, each with a large response.
+Other requests are never delayed, because a service relies on its appends returning in the order of their offsets.
 """
 
 from __future__ import annotations
@@ -8,14 +9,30 @@ from __future__ import annotations
 import asyncio
 import types
 from collections.abc import Coroutine, Generator
-from typing import Any
+from contextvars import ContextVar
+from typing import Any, Final
 
-from incumbent.recipes.partition_logs.leading import NodeStream
+from incumbent.net.streams import MessageStream
+
+
+class RequestPace:
+    is_reading = False  # from a call of `read` until the request waits for a commit
+
+
+_pace: Final = ContextVar[RequestPace | None]("incumbent_pace", default=None)
+
+
+def set_reading(*, is_reading: bool) -> None:
+    """Record what the current request does, also from a task that it has started."""
+    if (pace := _pace.get()) is not None:
+        pace.is_reading = is_reading
 
 
 @types.coroutine
-def paced(stream: NodeStream, work: Coroutine[Any, Any, bytes]) -> Generator[Any, None, bytes]:
-    """Await `work`, but extend each of its waits for as long as `stream` is full."""
+def paced(stream: MessageStream[Any], work: Coroutine[Any, Any, bytes]) -> Generator[Any, None, bytes]:
+    """Await `work`, but while it is reading, extend each of its waits for as long as `stream` is full."""
+    pace = RequestPace()
+    _pace.set(pace)
     error: BaseException | None
     try:
         awaited = work.send(None)
@@ -25,7 +42,7 @@ def paced(stream: NodeStream, work: Coroutine[Any, Any, bytes]) -> Generator[Any
                 yield awaited
             except (Exception, asyncio.CancelledError) as raised:
                 error = raised
-            while stream.is_full:
+            while stream.is_full and pace.is_reading:
                 try:
                     yield from stream.writable().__await__()
                 except asyncio.CancelledError as raised:  # such as from the service's own timeout

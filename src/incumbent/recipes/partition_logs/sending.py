@@ -23,6 +23,14 @@ FORMER_LEADER_S: Final = 1.0
 """How long a former leader that is still connected has to report which requests its service never saw."""
 
 
+class AbandonedRequest(NamedTuple):
+    """Its caller has given up, but it counts towards the node's limit until it has a response."""
+
+    partition: int
+    epoch: int
+    size: int
+
+
 class RequestStream(NodeStream):
     """A client's end of a connection. `on_room` is called when requests that had to wait may fit."""
 
@@ -32,6 +40,7 @@ class RequestStream(NodeStream):
         super().__init__(on_frame, on_drained=on_room)
         self._unanswered = 0
         self._unanswered_bytes = 0
+        self.abandoned = dict[int, AbandonedRequest]()
         self.is_busy = False  # from reaching the limit until the requests that waited have had their turn
         self._is_offering = False  # `_offer_room` is scheduled
 
@@ -52,6 +61,10 @@ class RequestStream(NodeStream):
             self._is_offering = True
             asyncio.get_running_loop().call_soon(self._offer_room)
 
+    def responded(self, number: int) -> None:
+        if (abandoned := self.abandoned.pop(number, None)) is not None:
+            self.request_ended(abandoned.size)
+
     def _offer_room(self) -> None:
         self._is_offering = False
         self.is_busy = is_at_limit(self._unanswered, self._unanswered_bytes)
@@ -71,6 +84,7 @@ class AskedRequest:
     answer: asyncio.Future[bytes]
     is_idempotent: bool
     may_be_applied: bool = False  # by an earlier attempt
+    has_response: bool = False
 
 
 class RequestQueue:
@@ -88,7 +102,12 @@ class RequestQueue:
 
     def remove(self, number: int) -> bool:
         """Forget a request that has ended. Returns whether any are left."""
-        if self._pop_sent(number) is None:
+        asked = self._sent.get(number)
+        stream, epoch = self.route
+        if asked is not None and not asked.has_response and stream is not None:
+            del self._sent[number]
+            stream.abandoned[number] = AbandonedRequest(asked.partition, epoch, len(asked.body))
+        elif self._pop_sent(number) is None:
             self._returned.pop(number, None)
             self._unsent.pop(number, None)
         if self._timer is not None:
