@@ -9,7 +9,7 @@ from bench import __main__ as runner
 def test_every_benchmark_that_the_page_names_is_run():
     page = runner.published()
     modules = {command.split()[0] for command in runner.commands(page)}
-    assert modules == set(re.findall(r"\bbench(?:\.\w+){2,}", page))
+    assert modules == set(re.findall(r"\bbench(?:\.growth|(?:\.\w+){2,})", page))
     assert re.findall(r"\w+\.py\b", page) == []
     assert {"bench.costs.footprint", "bench.systems.standby"} <= modules  # one from each page
 

@@ -92,7 +92,7 @@ FLOW_CONTROL: Final[tuple[Mutant, ...]] = (
         "traffic: a read beyond the end returns nothing",
         "recipes/partition_logs/led.py",
         "if offset > (end := self.end):",
-        "if False:",
+        "if (end := self.end) < 0:",
         (suite(f"{REQUESTS}::test_reading_beyond_the_end_raises"),),
     ),
     Mutant(
