@@ -129,6 +129,55 @@ def test_free_thread_begins_no_run_before_the_leader_has_noticed(new, election_e
     assert ran == ["blocks"]
 
 
+def shut_down_and_wait(scheduler):
+    """Free the pool's thread only after the scheduler has decided about the queued run."""
+    with concurrent.futures.ThreadPoolExecutor(1) as helper:
+        stopping = helper.submit(scheduler.shutdown)
+        until(lambda: not scheduler.running)
+        may_finish.set()
+        stopping.result()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["one-off", "last run"])
+def test_shutdown_waits_for_a_queued_run_that_no_other_process_may_have(new, due, kind):
+    shut_down_and_wait(with_a_queued_run(new, due, kind))
+    assert ran == ["blocks", None]
+    two = new()
+    add_jobs(two, due, kind)
+    leading(two)
+    until(lambda: not two.get_jobs())
+    two.shutdown()
+    assert ran == ["blocks", None]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "shared"), [("recurring", False), ("one-off", True)])
+def test_shutdown_does_not_wait_for_a_queued_run_that_the_successor_has(new, due, kind, shared):
+    shut_down_and_wait(with_a_queued_run(new, due, kind, shared=shared))
+    assert ran == ["blocks"]
+    two = new(shared=shared)
+    if not shared:
+        add_jobs(two, due, kind)
+    two.start()
+    until(lambda: None in ran)
+
+
+@pytest.mark.slow
+def test_shutdown_begins_no_run_after_a_lost_lease(new, election_engine, due):
+    scheduler = with_a_queued_run(new, due, "one-off")
+    term = scheduler.term
+    with concurrent.futures.ThreadPoolExecutor(1) as helper:
+        with scheduler._leader.acting():  # the leader's thread waits for this step
+            election_engine.pass_time(300)
+            until(lambda: not term.is_valid)
+            stopping = helper.submit(scheduler.shutdown)
+            until(scheduler._leader._stopped.is_set)
+        may_finish.set()
+        stopping.result()
+    assert ran == ["blocks"]
+
+
 @pytest.mark.slow
 async def test_run_in_the_queue_of_an_event_loop_moves_to_the_successor(new, due):
     """P78."""

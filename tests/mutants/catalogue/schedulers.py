@@ -87,6 +87,27 @@ SCHEDULERS: Final[tuple[Mutant, ...]] = (
         (suite(f"{QUEUED}::test_free_thread_begins_no_run_before_the_leader_has_noticed"),),
     ),
     Mutant(
+        "shutdown drops a queued run that no other process may have",
+        DISPATCH,
+        "run.keep_for_shutdown()",
+        "pass",
+        (suite(f"{QUEUED}::test_shutdown_waits_for_a_queued_run_that_no_other_process_may_have"),),
+    ),
+    Mutant(
+        "shutdown keeps a queued run that the successor has",
+        QUEUED_RUNS,
+        "self.is_last and self.is_in_memory and ",
+        "",
+        (suite(f"{QUEUED}::test_shutdown_does_not_wait_for_a_queued_run_that_the_successor_has"),),
+    ),
+    Mutant(
+        "shutdown begins a queued run after a lost lease",
+        QUEUED_RUNS,
+        "is ThreadPoolExecutor:\n            self._begin_if_leading()",
+        "is ThreadPoolExecutor:\n            self.keep()",
+        (suite(f"{QUEUED}::test_shutdown_begins_no_run_after_a_lost_lease"),),
+    ),
+    Mutant(
         "a late report of an unstarted tick is ignored",
         JOB_LEADER,
         "self._take_back(unstarted)",

@@ -47,6 +47,7 @@ class QueuedRun:
     job: Any
     jobstore: str
     is_last: bool  # the job is removed from its store after the submission
+    is_in_memory: bool  # so no other process may have the job
     executor: Any
     times: list[datetime]
     tick: QueuedTick
@@ -56,8 +57,13 @@ class QueuedRun:
     _lock: Any = field(default_factory=native.new_rlock)
 
     def __iter__(self) -> Iterator[datetime]:
-        begins = self._decide(begins=self.may_begin(self.term))
+        begins = self._begin_if_leading()
         return iter(self.times if begins else ())
+
+    def keep_for_shutdown(self) -> None:
+        """Count the run as begun if withdrawing it could lose it, and the executor's shutdown waits for it."""
+        if self.is_last and self.is_in_memory and type(self.executor) is ThreadPoolExecutor:
+            self._begin_if_leading()
 
     def withdraw(self) -> bool:
         """Return whether the run is certain never to begin. Idempotent."""
@@ -66,6 +72,9 @@ class QueuedRun:
     def keep(self) -> bool:
         """Count the run as begun, because its submission has failed. Returns False if it was withdrawn."""
         return self._decide(begins=True)
+
+    def _begin_if_leading(self) -> bool:
+        return self._decide(begins=self.may_begin(self.term))
 
     def _decide(self, *, begins: bool) -> bool:
         with self._lock:

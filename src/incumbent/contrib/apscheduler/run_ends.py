@@ -70,11 +70,15 @@ class SubmittedRuns:
             raise
         run.queued = queued
 
-    def withdraw(self) -> list[QueuedRun]:
-        """Return the runs that are now certain never to begin, each job's oldest first. They stay until `forget`."""
+    def queued(self) -> list[QueuedRun]:
+        """Return the runs that were given to a thread pool, whether or not they have begun."""
         with self._lock:
             queued = [run.queued for runs in self._runs.values() for run in runs]
-        return [run for run in queued if run is not None and run.withdraw()]
+        return [run for run in queued if run is not None]
+
+    def withdraw(self) -> list[QueuedRun]:
+        """Return the runs that are now certain never to begin, each job's oldest first. They stay until `forget`."""
+        return [run for run in self.queued() if run.withdraw()]
 
     def forget(self, withdrawn: QueuedRun) -> None:
         with self._lock:
