@@ -78,7 +78,7 @@ def test_job_that_is_turned_on_again_waits_for_its_next_time(new, shared):
         scheduler = new(shared=shared, job_defaults={})
         scheduler.add_job(note, "cron", hour=3, id="nightly", replace_existing=True, **options)
         leading(scheduler)
-        until(lambda: scheduler._checked_at)
+        until(lambda: scheduler._checked_at and not scheduler._count_runs())
         scheduler.shutdown()
 
     with time_machine.travel(datetime(2027, 1, 1, 3, tzinfo=UTC), tick=False) as clock:
@@ -111,7 +111,8 @@ def test_failing_job_stops_neither_itself_nor_another(new):
     scheduler = new(job_defaults={})
     ends = ends_of(scheduler)
     scheduler.add_job(lambda: 1 / 0, "interval", seconds=0.05, id="failing")
-    scheduler.add_job(time.time, "interval", seconds=0.05, id="healthy")
+    # On a busy machine, a run that overlaps the one before it would be skipped, which counts as a failure.
+    scheduler.add_job(time.time, "interval", seconds=0.05, id="healthy", max_instances=1000)
     leading(scheduler)
     until(lambda: ends.count(EVENT_JOB_ERROR) > 2 and ends[-3:].count(EVENT_JOB_EXECUTED))
     assert scheduler._leader.failed_jobs() == ["failing"]
