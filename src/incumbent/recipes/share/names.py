@@ -10,7 +10,7 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.hosts.near_misses import check_stable_name
 
 KEYS_MAX: Final = 2000
-"""The first worker owns all keys until others have joined, so one client must be able to hold this many."""
+"""A single async worker can own all keys, so one client must be able to hold this many."""
 KEYS_MAX_BY_SCHEME: Final = {"kubernetes": 200}
 """Each key is two Leases there, and every process in the namespace receives them."""
 KEY_BYTES_MAX: Final = 256
