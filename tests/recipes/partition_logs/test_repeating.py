@@ -86,7 +86,8 @@ async def listening():
         yield node
     finally:
         server.close()
-        server.abort_clients()
+        if node.stream is not None:
+            node.stream.close()
 
 
 @pytest.fixture
