@@ -149,6 +149,7 @@ async def test_sigterm_is_only_handled_while_the_scheduler_runs_and_the_program_
     assert (signal.getsignal(signal.SIGTERM) is handler) == (handler is signal.SIG_IGN)
     if kind is AsyncIOScheduler:
         await asyncio.to_thread(scheduler.shutdown)
+        await asyncio.sleep(0)  # the loop removes the handler, and awaiting a finished thread doesn't yield
     else:
         scheduler.shutdown()
     assert signal.getsignal(signal.SIGTERM) is handler
