@@ -47,7 +47,7 @@ class QueuedRun:
     job: Any
     jobstore: str
     is_last: bool  # the job is removed from its store after the submission
-    is_in_memory: bool  # so no other process may have the job
+    is_in_memory: bool  # the job may exist only in this process
     executor: Any
     times: list[datetime]
     tick: QueuedTick
