@@ -61,7 +61,7 @@ SUMMARY_CELLS: Final = (CONTROL_CELL, HISTORY_CELL, *RUN_CELLS)
 LOCKS: Final = (ElectionKind.LOCK, ElectionKind.SEMAPHORE)
 LEADERLESS: Final = (ElectionKind.MEMBERSHIP, ElectionKind.SHARE)
 _OFTEN_EMPTY: Final = (*LOCKS, ElectionKind.MEMBERSHIP)
-FAILURES: Final = (StatementCode.FAILED, StatementCode.FAILING, StatementCode.OVERDUE)
+FAILURES: Final = (StatementCode.FAILED, StatementCode.FAILING, StatementCode.OVERDUE, StatementCode.SLOW)
 """The problems that an election can have while it has a leader, or needs none."""
 
 
