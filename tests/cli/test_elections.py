@@ -217,7 +217,7 @@ async def test_drain_reports_a_leader_that_has_not_stopped_and_fails_only_with_w
         await until(lambda: terms)
         await shell("pause")
         code, out = await shell("drain", "a", "--timeout", "3")
-        assert (code, "may still be leading or stopping" in out) == (0, True)
+        assert (code, "because the election is paused" in out, "--wait" in out) == (0, True, False)
         code, out = await shell("drain", "a", "--wait", "0.2", "--json")
         assert (code, json.loads(out)["ok"], json.loads(out)["stopped"]) == (2, False, False)
         await shell("resume")

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from incumbent import Outcome, ResultCode
-from incumbent.cli.elections.command import _until_stepped_down
+from incumbent.cli.elections.drains import _until_stepped_down
 from incumbent.leadership.core.eviction import BARS_MAX
 from incumbent.recipes import Lock
 from tests.leadership.core.test_release import play

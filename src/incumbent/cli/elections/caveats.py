@@ -72,7 +72,7 @@ async def before_drain(election: Election, name: str) -> str:
         known = await _known_candidates(election, name)
         if any(is_called(one, name) for one in known):
             return ""
-        hosts = _listed(set(map(host_of, known)))
+        hosts = listed(set(map(host_of, known)))
         return f"No candidate or host is called {name}, so no work was seen to stop. Known names: {hosts}."
 
     return await _in_time(election, read(), UNCHECKED)
@@ -85,7 +85,7 @@ async def unless_undrainable(election: Election, name: str) -> str:
         drained = drained_names(await election.operations.control())
         if not drained or any(is_called(one, name) for one in await _known_candidates(election, name)):
             return ""
-        return f"No candidate or host is called {name}. Still drained: {_listed(drained)}."
+        return f"No candidate or host is called {name}. Still drained: {listed(drained)}."
 
     return await unless_known(election) or await _in_time(election, read(), UNCHECKED)
 
@@ -103,7 +103,7 @@ async def _known_candidates(election: Election, name: str) -> set[str]:
 async def after_undrain(election: Election, outcome: Outcome) -> str:
     async def read() -> str:
         drained = drained_names(await election.operations.control())
-        return f"Still drained: {_listed(drained)}." if drained else "No candidate or host is drained."
+        return f"Still drained: {listed(drained)}." if drained else "No candidate or host is drained."
 
     return "" if outcome.code is ResultCode.DONE else await _in_time(election, read())
 
@@ -116,7 +116,7 @@ async def after_action(election: Election, outcome: Outcome) -> str:
 
     async def read_names() -> str:
         names = {one.candidate for one in await election.candidates()}
-        return f"The candidates are: {_listed(names)}." if names else ""
+        return f"The candidates are: {listed(names)}." if names else ""
 
     if outcome.code in (ResultCode.NOT_YET, ResultCode.GONE):
         return await _in_time(election, read_state())
@@ -146,7 +146,7 @@ async def _in_time(election: Election, caveat: Awaitable[str], otherwise: str = 
     return otherwise
 
 
-def _listed(names: Collection[str]) -> str:
+def listed(names: Collection[str]) -> str:
     listed = ", ".join(sorted(names)[:NAMES_SHOWN_MAX]) or "none"
     more = len(names) - NAMES_SHOWN_MAX
     return f"{listed} and {more} more" if more > 0 else listed
