@@ -18,7 +18,6 @@ import pytest
 import incumbent
 from incumbent.cli import main
 from tests.examples import ROOT, blocks, run, sections
-from tests.servers.packages import tool
 
 FAILOVER = sections(ROOT / "docs/guides/failover.md")
 OPERATE = sections(ROOT / "docs/operations/commands.md")
@@ -114,9 +113,7 @@ async def test_a_guarantee_that_is_required(tmp_path: Path) -> None:
 @pytest.mark.long
 async def test_a_host_is_taken_out_of_service_and_put_back(tmp_path: Path) -> None:
     url, names = f"local://{tmp_path}/e", ("orders", "it's a name", "schedule/report")
-    path = os.pathsep.join(
-        [str(Path(sys.executable).parent), str(Path(tool("jq")).parent), os.environ["PATH"]]
-    )
+    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
     drain, undrain = blocks(ROOT / "docs/operations/commands.md", "sh")
 
     async def follow(script: str) -> None:

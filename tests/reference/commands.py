@@ -59,6 +59,8 @@ def described(found: Iterable[Argument]) -> list[str]:
 
 
 def usage(parser: argparse.ArgumentParser, shared: list[Argument]) -> str:
+    if parser.usage and "\n" in parser.usage:  # the command has several forms
+        return "\n".join(line.strip() for line in parser.usage.splitlines())
     found = arguments(parser)
     optional = [each for each in found if each.usage.startswith("[-")]
     if len(optional) <= USAGE_OPTIONS_MAX:

@@ -83,7 +83,6 @@ ALL = CI | {
         for name, packages in (("uvloop", WITH_UVLOOP), ("gevent", GEVENT + programs.CORE))
         for version in programs.OTHERS
     },
-    "jq": partial(tool, "jq"),
     f"kube-apiserver {apiservers.RELEASED}": partial(apiservers.program, apiservers.RELEASED),
     "actionlint": workflow.actionlint,
     "grpcio": etcd_baseline._grpc,

@@ -38,7 +38,6 @@ TOOLS: Final = {
     "mvn": ("maven", "3.10"),
     "zsh": ("zsh", "5"),
     "fish": ("fish", "4"),
-    "jq": ("jq", "1.8"),
 }
 BUILD_TIMEOUT_S: Final = 1800.0
 """A cold build of a Go server on a busy machine of two cores takes up to eight minutes."""

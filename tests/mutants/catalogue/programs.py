@@ -208,6 +208,20 @@ PROGRAMS: Final[tuple[Mutant, ...]] = (
         (suite("tests/cli/test_hints.py::test_wait_for_an_unknown_host_fails"),),
     ),
     Mutant(
+        "exit code: the drain of a host succeeds although its work still runs",
+        "cli/elections/drains.py",
+        "    elif remaining:\n",
+        "    elif False:\n",
+        (suite("tests/cli/test_host_drain.py::test_work_that_continues_is_named_with_its_reason"),),
+    ),
+    Mutant(
+        "exit code: the drain of a host misses work that has moved to a new name",
+        "cli/elections/host_drain.py",
+        "            was_idle = not busy\n",
+        "            if not busy:\n                return\n            was_idle = False\n",
+        (suite("tests/cli/test_host_drain.py::test_a_name_that_appears_during_the_wait_is_drained_too"),),
+    ),
+    Mutant(
         "exit code: a change under a short name succeeds",
         "cli/elections/command.py",
         "    if meant.names:\n",

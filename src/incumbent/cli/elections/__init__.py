@@ -8,17 +8,33 @@ from typing import Final
 
 from incumbent.cli.options import CliCommand, add_json, add_timeout, add_url, seconds_option
 
+HOST_VERBS: Final = ("drain", "undrain")
+"""These accept `--all HOST` instead of an election."""
+
 
 def _with_candidate(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "candidate",
-        metavar="CANDIDATE",
-        help="the candidate's name; `drain` and `undrain` also accept a host",
+    parser.add_argument("candidate", metavar="CANDIDATE", help="the candidate's name")
+
+
+def _with_host(parser: argparse.ArgumentParser, more_usage: str = "") -> None:
+    """Either ELECTION and CANDIDATE, or `--all`. argparse can't check that, so the command does."""
+    options = f"{more_usage}[--timeout S] [--json]"
+    parser.usage = (
+        f"{parser.prog} [URL] ELECTION CANDIDATE {options}\n"
+        f"       {parser.prog} [URL] --all HOST [--prefix TEXT] {options}"
     )
+    parser.add_argument("candidate", nargs="?", metavar="CANDIDATE", help="the name of a candidate or a host")
+    parser.add_argument(
+        "--all",
+        dest="host",
+        metavar="HOST",
+        help="change all existing elections, schedules and shares for this host",
+    )
+    parser.add_argument("--prefix", metavar="TEXT", help="with `--all`, only names that start with this")
 
 
 def _with_wait(parser: argparse.ArgumentParser) -> None:
-    _with_candidate(parser)
+    _with_host(parser, "[--wait S] ")
     parser.add_argument(
         "--wait",
         metavar="S",
@@ -81,11 +97,12 @@ def _election(verb: str, more: Callable[[argparse.ArgumentParser], None]) -> Cal
 
     def add(parser: argparse.ArgumentParser) -> None:
         add_url(parser)
-        parser.add_argument("election", metavar="ELECTION", help="the election's name")
+        nargs = "?" if verb in HOST_VERBS else None
+        parser.add_argument("election", nargs=nargs, metavar="ELECTION", help="the election's name")
         more(parser)
         add_timeout(parser, "give up if the engine does not respond for this many seconds")
         add_json(parser)
-        parser.set_defaults(verb=verb)
+        parser.set_defaults(verb=verb, host=None)
 
     return add
 
@@ -113,7 +130,7 @@ CHANGE: Final = (
     ),
     _verb("resume", "end a pause"),
     _verb("drain", "prevent a candidate or a host from leading; a leader steps down", _with_wait, "host-1"),
-    _verb("undrain", "allow a drained candidate or host to lead again", _with_candidate, "host-1"),
+    _verb("undrain", "allow a drained candidate or host to lead again", _with_host, "host-1"),
     _verb("remove", "remove a stopped partition node or standby replica", _with_candidate, "host-1"),
     _verb("anoint", "make a candidate the leader now", _with_candidate, "host-2"),
     _verb(

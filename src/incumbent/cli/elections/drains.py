@@ -50,7 +50,7 @@ ENDS_BY_ITSELF: Final = frozenset(ACTIVITIES) - {
 
 class DrainReport(NamedTuple):
     ok: bool
-    """Every change was stored."""
+    """Every change was stored. An undrain also fails if it has probably missed its host."""
     is_stopped: bool
     """The work was seen to stop. Always false after an undrain."""
     lines: list[str]
@@ -163,7 +163,7 @@ async def drain_host(cluster: Cluster, host: str, *, prefix: str, timeout_s: flo
         *([doubt] if doubt else []),
         *_failures(progress),
         *_activities(host, remaining),
-        *_unplaced(progress),
+        *_to_check(progress),
         _not_covered(prefix),
     ]
     return _report(progress, lines)._replace(
@@ -196,7 +196,12 @@ async def undrain_host(cluster: Cluster, host: str, *, prefix: str) -> DrainRepo
     if prefix:
         lines.append(f"This doesn't cover names that don't start with {prefix}.")
     report = _report(progress, lines)
-    return report._replace(code=ResultCode.ALREADY) if report.ok and not progress.changed else report
+    if progress.changed or progress.failed:
+        return report
+    if progress.others_drained and not (progress.is_known or progress.still_drained):
+        doubt = f"No candidate or host is called {host}. Still drained: {listed(progress.others_drained)}."
+        return report._replace(ok=False, code=ResultCode.NO_CANDIDATE, lines=[*lines, doubt])
+    return report._replace(code=ResultCode.ALREADY)
 
 
 def _begin(cluster: Cluster, host: str, prefix: str) -> HostDrain:
@@ -262,7 +267,10 @@ def _activities(host: str, remaining: tuple[RemainingWork, ...]) -> Iterator[str
             yield sentence.format(host=host, names=listed(names))
 
 
-def _unplaced(progress: HostDrain) -> Iterator[str]:
+def _to_check(progress: HostDrain) -> Iterator[str]:
+    """What only the operator can know."""
+    if standbys := progress.absent_replica - progress.remaining.keys():
+        yield f"Check that the replica on {progress.host} has stopped, because it may be catching up in: {listed(standbys)}."
     if names := {name for each in progress.unplaced.values() for name in each}:
         yield (
             f"Check that none of these working candidates runs on {progress.host}, "

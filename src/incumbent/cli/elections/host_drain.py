@@ -23,7 +23,14 @@ from incumbent.leadership.reports.summary import LOCKS, ElectionKind, kind_of
 from incumbent.leadership.state import control as controls
 from incumbent.leadership.state import history as histories
 from incumbent.leadership.state.cells import change_control
-from incumbent.leadership.state.control import CONTROL_CELL, DRAINED_MAX, NOTHING_SAID, Control, is_drained
+from incumbent.leadership.state.control import (
+    CONTROL_CELL,
+    DRAINED_MAX,
+    NOTHING_SAID,
+    Control,
+    drained_names,
+    is_drained,
+)
 from incumbent.leadership.state.history import HISTORY_CELL
 from incumbent.leadership.state.names import host_of, is_called
 from incumbent.leadership.state.queue import QueueEntry, queue_of
@@ -69,6 +76,10 @@ class HostDrain:
         self.remaining = dict[str, list[RemainingWork]]()
         self.still_drained = set[str]()
         """After `undrain`, the groups with a drain that it doesn't remove."""
+        self.others_drained = set[str]()
+        """After `undrain`, the other hosts and candidates that are drained somewhere."""
+        self.absent_replica = set[str]()
+        """The standbys that know the host as a replica, but don't have it in their queue. It is down or catching up."""
         self.seen = set[str]()
         """The names of current and former candidates, on any host."""
         self.unplaced = dict[str, list[str]]()
@@ -105,6 +116,8 @@ class HostDrain:
         await self._list()
         with_settings = [group for group in self._groups.values() if CONTROL_CELL in group.cells]
         await self._visit_all(with_settings, self._undrain_group)
+        if self.others_drained and not self.changed:  # the operator may have meant one of those
+            await self._visit_all(self._groups.values(), self._read_candidates)
 
     def _busy_groups(self) -> list[StoredGroup]:
         """Without its drain, the work in a group has no reason to stop, so nobody waits for it."""
@@ -177,28 +190,52 @@ class HostDrain:
             control = await self._read_control(name)
         self.seen.update(one for one in control.drained if one != self.host and host_of(one) != one)
         self._note_work(group, roster, control)
+        if not own:
+            await self._find_absent_node(name, kind)
+
+    async def _find_absent_node(self, name: str, kind: ElectionKind) -> None:
+        """A data system's node can be running while it isn't in the queue."""
+        if kind in (ElectionKind.PARTITIONS, ElectionKind.CACHE):
+            for one in queue_of(await self._engine.roster(f"membership/{name}")):
+                if is_called(one.candidate, self.host):
+                    work = RemainingWork(name, one.candidate, HostActivity.DATA_NODE)
+                    self.remaining.setdefault(name, []).append(work)
+        elif kind is ElectionKind.STANDBY:
+            from incumbent.recipes.standby.known_replicas import read_replicas  # loads the storage code
+
+            replicas = await read_replicas(self._engine, name)
+            self.seen.update(replicas)
+            if any(is_called(one, self.host) for one in replicas):
+                self.absent_replica.add(name)
 
     async def _undrain_group(self, group: StoredGroup) -> None:
-        has_drain = False
+        had_drain = False
 
         def without_drain(control: Control) -> Control:
-            nonlocal has_drain
+            nonlocal had_drain
             kept = tuple(one for one in control.drained if not is_called(one, self.host))
-            if host_of(self.host) in kept:  # this is the name of one process, and its host is drained
-                return control
-            has_drain = has_drain or kept != control.drained
+            if host_of(self.host) in kept:
+                raise InvalidInput(
+                    "host", "is one process of a drained host", f"undrain {host_of(self.host)}"
+                )
+            had_drain = had_drain or kept != control.drained
             return replace(control, drained=kept)
 
-        if kind_of(group.name, group.cells) not in DRAINED_WITH_HOST:
+        if kind_of(group.name, group.cells) in DRAINED_WITH_HOST:
+            control = await self._change(group.name, without_drain)
+        else:
             control = await self._read_control(group.name)
-            if without_drain(control) != control:
-                self.still_drained.add(group.name)
-            return
-        control = await self._change(group.name, without_drain)
-        if is_drained(self.host, control):
-            self.still_drained.add(group.name)
-        elif has_drain:
+        if had_drain:
             self.changed.add(group.name)
+        for name in drained_names(control):
+            if is_called(name, self.host):
+                self.still_drained.add(group.name)
+            else:
+                self.others_drained.add(name)
+
+    async def _read_candidates(self, group: StoredGroup) -> None:
+        self.seen.update(one.candidate for one in queue_of(await self._engine.roster(group.name)))
+        await self._read_history(group)
 
     async def _read_history(self, group: StoredGroup) -> None:
         """A host that is down, or between two runs of a cron job, only appears there."""
