@@ -172,11 +172,16 @@ async def test_after_a_promotion_no_term_starts_until_a_bump_or_the_longest_leas
             async with opened(url) as engine:
                 with pytest.raises(IncarnationChanged, match="No term starts for 600 s"):
                     await lead(engine, group, ttl=1.0)
+                assert 500 < (await engine.roster(group)).wait_s <= 600
+        async with opened(url) as observer:  # such as `incumbent why`
+            assert 500 < (await observer.roster("any")).wait_s <= 600
         async with opened(url) as engine:
             with pytest.raises(IncarnationChanged):
                 await lead(engine, "before the bump")
             await registry.bump(url)
             await lead(engine, "after the bump")
+        async with opened(url) as observer:
+            assert (await observer.roster("any")).wait_s == 0
 
 
 @pytest.mark.slow

@@ -21,6 +21,8 @@ logger = get_logger(__name__)
 
 RECHECK_NS: Final = 10_000_000_000
 """How often a client that renews a session reads `synchronous_standby_names` again."""
+OBSERVE_NS: Final = 1_000_000_000
+"""How often an observer of a promoted server looks for the record of that promotion."""
 CAN_COMMIT_ALONE: Final = (
     "synchronous_standby_names lets the primary commit without the standby that is promoted, so both servers can keep "
     "a leader; require every listed standby, or add old_primary=stopped to the URL if your failover stops the primary first"
@@ -62,6 +64,8 @@ class Standbys:
         self._own_ns = 0  # the longest session of this client
         self._waits_since_ns: int | None = None
         self._others_ns = 0
+        self._observe_at_ns = 0
+        self._observed_end_ns = 0  # of the wait that other clients keep
 
     @property
     def decides_guarantees(self) -> bool:
@@ -114,6 +118,24 @@ class Standbys:
                 left_ns / 1e9,
             )
         self._waits_since_ns = None
+
+    async def wait_left_s(
+        self, ask: Callable[[PostgresQuery[Any]], Awaitable[Any]], epoch: tuple[int, int]
+    ) -> float:
+        """An estimate for people. A client that has never tried to lead here has no wait of its own, so it reads the record."""
+        now_ns = self._clock.now_ns()
+        if epoch[1] == 1 or self.guarantees.survives_failover:
+            return 0.0
+        if self._seen == epoch:
+            since_ns = self._waits_since_ns
+            end_ns = 0 if since_ns is None else since_ns + max(self._own_ns, self._others_ns)
+            return max(0, end_ns - now_ns) / 1e9
+        if now_ns >= self._observe_at_ns:
+            self._observe_at_ns = now_ns + OBSERVE_NS
+            found: queries.Replication = await ask(queries.replication())
+            age_ns = found.promoted_ns_ago
+            self._observed_end_ns = 0 if age_ns is None else now_ns - max(0, age_ns) + found.longest_ns
+        return max(0, self._observed_end_ns - now_ns) / 1e9
 
     def _declare(self, declared: Guarantees) -> None:
         before, self.guarantees = self.guarantees, declared
