@@ -107,17 +107,20 @@ class HistoryWriter:
         finished: bool = False,
         idle_after: bool = False,
         is_running: bool = False,
+        forced: bool = False,
     ) -> None:
-        at_ms = self._wall_ms() - ago_ms
+        now_ms = self._wall_ms()
         end = partial(
             with_end,
             token=token,
             reason=reason,
-            ended_ms=at_ms,
+            ended_ms=now_ms - ago_ms,
             error=error,
             finished=finished,
             idle_after=idle_after,
             is_running=is_running,
+            now_ms=now_ms,
+            forced=forced,
         )
         self._note(election, end, LAST_WORDS_S)
 

@@ -119,18 +119,19 @@ def summary_of(
         unreadable = Statement(StatementCode.ENGINE, str(error))
     leader = None if kind in LEADERLESS else leader_of(roster, control, records)
     if leader is not None:
-        since_ms = _leads_since_ms(queue[0], leader.token, records)
+        since_ms = leads_since_ms(queue[0], leader.token, records)
     else:
         since_ms = records[-1].ended_ms if records else None
     jobs = jobs_of(roster, records, values, now_ms)
     statements = () if kind in LEADERLESS else _explain(name, roster, control, records, values, jobs, now_ms)
+    is_expected = bool(records) or roster.wait_s > 0  # the history may have been lost
     if kind is ElectionKind.SHARE:
         problem = next(iter(share_status(name, roster, control).problems), None)
     elif leader is not None and roster.members[0].expires_in is not None:
         problem = Statement(
             StatementCode.SILENT, f"{leader.candidate} has stopped renewing its lease, and may be dead."
         )
-    elif leader is None and (queue or (records and not may_idle(kind, records, values))):
+    elif leader is None and (queue or (is_expected and not may_idle(kind, records, values))):
         problem = next(iter(statements), None)
     else:
         problem = next((one for one in statements if one.code in FAILURES), None)
@@ -147,7 +148,7 @@ def summary_of(
     )
 
 
-def _leads_since_ms(leader: QueueEntry, token: int, records: tuple[Record, ...]) -> int | None:
+def leads_since_ms(leader: QueueEntry, token: int, records: tuple[Record, ...]) -> int | None:
     # The member comes first, because a lock's record may begin only when an operator first used a command on it.
     if leader.info is not None and leader.info.since_ms is not None:
         return leader.info.since_ms
@@ -182,7 +183,7 @@ def _explain(
     queue = queue_of(roster)
     held_since_ms = None
     if queue and kind in LOCKS and not is_semaphore_queue(name):
-        held_since_ms = _leads_since_ms(queue[0], roster.token or 0, records)
+        held_since_ms = leads_since_ms(queue[0], roster.token or 0, records)
     return explain(
         queue,
         roster.token,

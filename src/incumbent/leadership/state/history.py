@@ -12,6 +12,7 @@ Releases before the one in parentheses ignore these fields of a `Record`, and dr
 - `ttl_ms`, `ended_after_ms`, `gap_max_ms`, `error`, `finished`, `restarts`, `restarted_ms`, `restart_error` and
   `pending_reason` (0.4.0)
 - `idle_after` (0.5.0)
+- `outlasted`, `released_ms` and `forced` (0.9.0)
 """
 
 from __future__ import annotations
@@ -82,6 +83,12 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """Holds `reason` in the stored record while the work outlasts its term. Always None in a returned history."""
     idle_after: bool = False
     """Whether a one-off job has finished, so that no further leader is expected."""
+    outlasted: bool = False
+    """Whether the work continued after the term, and so kept the next leader waiting."""
+    released_ms: int | None = None
+    """When such work stopped or was forced out, or None if that was not recorded."""
+    forced: bool = False
+    """Whether an operator removed the leader by force."""
 
     @property
     def failed(self) -> bool:
@@ -167,10 +174,12 @@ def with_end(
     finished: bool = False,
     idle_after: bool = False,
     is_running: bool = False,
+    now_ms: int | None = None,
+    forced: bool = False,
 ) -> tuple[Record, ...]:
     """Add the end of the term with `token`, as its leader reports it. This replaces what its successor had inferred.
 
-    If the end is already there, only the work's error is added: work can fail long after its term.
+    If the end is already there, it stays: work can fail, stop or be forced out long after its term. That was at `now_ms`.
 
     While the work `is_running`, the record stays open. In a paused or drained election, the `evict` of 0.4.0
     would take a member with a closed record for a waiting one, and remove it.
@@ -181,7 +190,9 @@ def with_end(
     record, after = records[index], records[index + 1 :]
     if is_running and record.reason is None:
         return (*records[:index], replace(record, ended_ms=ended_ms, pending_reason=reason), *after)
-    record = _with_pending_end(record)
+    record = replace(_with_pending_end(record), forced=record.forced or forced)
+    if record.outlasted and record.released_ms is None and not is_running:
+        record = replace(record, released_ms=now_ms)
     if record.reason not in (None, *WRITTEN_BY_SUCCESSOR):
         return (*records[:index], replace(record, error=record.error or error), *after)
     record = replace(
@@ -239,7 +250,9 @@ def _index_of(records: tuple[Record, ...], token: int) -> int | None:
 def _with_pending_end(record: Record) -> Record:
     if record.pending_reason is None:
         return record
-    return replace(record, reason=record.pending_reason, pending_reason=None, process=None, ttl_ms=None)
+    return replace(
+        record, reason=record.pending_reason, pending_reason=None, outlasted=True, process=None, ttl_ms=None
+    )
 
 
 def _closed(
