@@ -1,56 +1,46 @@
-"""The dashboard in headless Chromium. INCUMBENT_TEST_SCREENSHOTS names a folder for the pictures in the docs."""
+"""The dashboard in headless Chromium."""
 
 from __future__ import annotations
 
 import json
-import os
 import re
 import socket
 import subprocess
 import sys
 import time
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
-from urllib.parse import urlencode
 
 import pytest
 
 from incumbent.cli import main
 from tests.benches.scripts import printed
-from tests.contrib.differential import until
+from tests.dashboard.pages import (
+    CUT_OFF,
+    LOGIN,
+    PHONE,
+    accessibility_faults,
+    confirm,
+    expect,
+    fact,
+    frozen,
+    notice,
+    opened,
+    pose,
+    screenshot,
+    section,
+    show,
+    state,
+    tab_to,
+)
 from tests.dashboard.processes import WAIT_S, served
 from tests.dashboard.scene import HOSTILE
 from tests.dashboard.workers import TTL_S
 from tests.recipes.share.test_client import idle, working
-from tests.servers import browser as browsers
 from tests.servers.packages import ROOT
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
-
-LOGIN = {"username": "ada", "password": "correct-horse-battery"}
-DESKTOP, PHONE = {"width": 1200, "height": 820}, {"width": 360, "height": 740}
-POSE_MS = 6000
-HIDE_IF_LIVE = """() => {
-  if ((document.getElementById("connection")?.textContent ?? "Live") !== "Live") return false;
-  Object.defineProperty(document, "hidden", { value: true, configurable: true });
-  return document.dispatchEvent(new Event("visibilitychange"));
-}"""
-
-
-def expect(subject):
-    """Playwright is imported late, because `make test` collects this file without installing it."""
-    from playwright import sync_api
-
-    sync_api.expect.set_options(timeout=WAIT_S * 1000)
-    return sync_api.expect(subject)
-
-
-@pytest.fixture(scope="module")
-def browser(tmp_path_factory):
-    with browsers.launched(tmp_path_factory.mktemp("browser")) as launched:
-        yield launched
 
 
 @pytest.fixture(scope="module")
@@ -82,80 +72,10 @@ def site(engine, scene, tmp_path_factory):
         yield dashboard.url
 
 
-@contextmanager
-def opened(browser, url, viewport=DESKTOP, **options):
-    """A page that must raise no error, break no CSP rule, and contact no other host."""
-    faults, origin = [], "/".join(url.split("/")[:3])
-    scale = 1.5 if os.environ.get("INCUMBENT_TEST_SCREENSHOTS") else 1
-    with browser.new_context(
-        viewport=viewport, http_credentials=LOGIN, device_scale_factor=scale, **options
-    ) as context:
-        page = context.new_page()
-        page.set_default_timeout(WAIT_S * 1000)
-        page.on("pageerror", faults.append)
-        page.on("console", lambda line: "Content Security Policy" in line.text and faults.append(line.text))
-        page.on("request", lambda request: request.url.startswith(origin) or faults.append(request.url))
-        page.goto(url)
-        yield page
-    assert faults == []
-
-
-def show(page, site, name):
-    page.goto(f"{site}#/election?{urlencode({'name': name})}")
-    expect(page.locator("h1")).to_have_text(name)
-
-
-def screenshot(page, name, selector=None, *, whole=False):
-    if folder := os.environ.get("INCUMBENT_TEST_SCREENSHOTS"):
-        path = Path(folder, f"dashboard-{name}.png")
-        if selector:
-            page.locator(selector).screenshot(path=path)
-        else:
-            page.screenshot(path=path, full_page=whole)
-
-
-def pose(page):
-    """Lets the current term grow long enough for a picture."""
-    if os.environ.get("INCUMBENT_TEST_SCREENSHOTS"):
-        page.wait_for_timeout(POSE_MS)
-
-
-@contextmanager
-def frozen(page):
-    """Waits until the page is live, and then stops its updates by hiding the tab."""
-    until(lambda: page.evaluate(HIDE_IF_LIVE), WAIT_S)
-    yield
-    page.evaluate("delete document.hidden; document.dispatchEvent(new Event('visibilitychange'))")
-
-
-def accessibility_faults(page):
-    if not page.evaluate("'axe' in window"):
-        page.evaluate(browsers.axe().read_text())
-    with frozen(page):  # axe takes seconds, and assumes that the document does not change
-        found = page.evaluate("axe.run({preload: false, resultTypes: ['violations']})")["violations"]
-    return [(one["id"], [node["html"] for node in one["nodes"]]) for one in found]
-
-
 def add_hostile_election(page, scene):
     """Waits for its final state, because its row moves with each change."""
     scene.stdin.write(b"\n")
     expect(page.locator("li.row.warning", has=page.get_by_role("link", name=HOSTILE))).to_be_visible()
-
-
-def section(title):
-    return f'section[data-key="{title}"]'
-
-
-def fact(page, label):
-    return page.locator(".facts div", has=page.get_by_text(label, exact=True)).locator("dd")
-
-
-def state(page):
-    return page.locator(".title .pill")
-
-
-def notice(page):
-    return page.locator("#view .notice")
 
 
 @contextmanager
@@ -180,13 +100,6 @@ def own(tmp_path):
     users.write_text("{username}:{password}\n".format(**LOGIN))
     with served("dashboard", url, "--allow-changes", "--credentials-file", users) as dashboard:
         yield url, dashboard.url
-
-
-def confirm(page, button):
-    page.locator("main").get_by_role("button", name=button).first.click()
-    page.get_by_label("Reason").fill("testing")
-    page.keyboard.press("Enter")
-    expect(page.locator("dialog")).to_be_hidden()
 
 
 def test_the_overview_puts_problems_first_and_searches(browser, site):
@@ -229,8 +142,8 @@ def test_the_timeline_has_lanes_bars_gaps_and_reasons(browser, site):
 def test_many_names_share_a_lane(browser, site):
     with opened(browser, site) as page:
         show(page, site, "thumbnails")
-        names = [f"pod-{number}" for number in range(23, 30)]
-        expect(page.locator(".lane-name")).to_have_text([*names, "23 others", "Idle"])
+        names = [f"pod-{number}" for number in range(19, 30)]
+        expect(page.locator(".lane-name")).to_have_text([*names, "19 others", "Idle"])
         expect(page.locator(".bar.past")).to_have_count(30)
 
 
@@ -250,7 +163,7 @@ def test_data_systems_and_schedules_have_their_views(browser, site):
         expect(page.locator("tr", has_text="Active")).to_contain_text("In sync0 records")
         screenshot(page, "standby", section("Replicas"))
         show(page, site, "schedule/reports")
-        expect(page.locator(section("Scheduled work"))).to_contain_text(re.compile("ago.*web-1.*Succeeded"))
+        expect(page.locator(section("Scheduled work"))).to_contain_text(re.compile("Succeeded.*ago.*web-1"))
 
 
 @pytest.mark.parametrize("theme", ["light", "dark"])
@@ -272,16 +185,14 @@ def test_both_themes_are_accessible(browser, site, theme):
 
 
 def test_nothing_is_cut_off_on_a_phone(browser, scene, site):
-    cut_off = """[...document.querySelectorAll('html, .card')]
-        .filter((box) => box.scrollWidth > box.clientWidth).map((box) => box.dataset.key)"""
     with opened(browser, site, PHONE) as page:
         expect(page.locator("#connection")).to_have_text("Live")
         screenshot(page, "phone-overview")
         add_hostile_election(page, scene)
-        assert page.evaluate(cut_off) == []
+        assert page.evaluate(CUT_OFF) == []
         for name in ("orders", "sessions", "standby/ledger", f"odd/{HOSTILE}", "billing"):
             show(page, site, name)
-            assert page.evaluate(cut_off) == [], name
+            assert page.evaluate(CUT_OFF) == [], name
         assert accessibility_faults(page) == []
         screenshot(page, "phone-timeline")
 
@@ -300,16 +211,8 @@ def test_names_stay_text(browser, scene, site):
 
 
 def test_an_operator_needs_only_the_keyboard(browser, site):
-    def tab_to(target):
-        expect(target).to_be_enabled()
-        for _ in range(40):
-            if target.evaluate("(element) => element === document.activeElement"):
-                return
-            page.keyboard.press("Tab")
-        pytest.fail(f"Tab does not reach {target}")
-
     def change(button, reason):
-        tab_to(page.locator("main").get_by_role("button", name=button, exact=True))
+        tab_to(page, page.locator("main").get_by_role("button", name=button, exact=True))
         page.keyboard.press("Enter")
         expect(page.get_by_label("Reason")).to_be_focused()
         page.keyboard.press("Enter")  # a reason is required
@@ -321,15 +224,17 @@ def test_an_operator_needs_only_the_keyboard(browser, site):
         expect(page.get_by_role("searchbox")).to_be_visible()
         page.keyboard.type("/outbox")
         expect(page.locator("li.row")).to_have_count(1)
-        tab_to(page.get_by_role("link", name="outbox-relay"))
+        tab_to(page, page.get_by_role("link", name="outbox-relay"))
         page.keyboard.press("Enter")
         expect(page.get_by_role("heading", name="outbox-relay")).to_be_focused()
         change("Pause", "maintenance")
         expect(page.locator("#view .notice")).to_contain_text(re.compile("ada.*maintenance"))
         change("Resume", "finished")
         expect(page.locator("#view .notice")).to_have_count(0)
+        expect(page.locator("main").get_by_role("button", name="Pause")).to_be_focused()
         change("Hand over: web-3", "rebalancing")
         expect(fact(page, "Leader")).to_have_text("web-3")
+        expect(page.get_by_role("button", name="Drain: web-3")).to_be_focused()  # its own button has gone
         change("Drain: web-3", "rebooting")
         expect(fact(page, "Leader")).to_have_text(re.compile("web-[12]"))
         reasons = page.locator(f'{section("Changes from this dashboard")} [data-label="Reason"]')
@@ -429,7 +334,7 @@ def test_a_warning_about_a_change_stays_on_the_screen(browser, own):
         expect(page.locator("dialog")).to_be_visible()
 
 
-def test_a_crash_loop_is_a_problem_in_one_lane(browser, own):
+def test_a_crash_loop_is_a_problem(browser, own):
     url, site = own
     with opened(browser, site) as page:
         for _ in range(5):  # as a service manager would
@@ -441,7 +346,9 @@ def test_a_crash_loop_is_a_problem_in_one_lane(browser, own):
         expect(row).not_to_contain_text("prune")
         screenshot(page, "incident-crash-loop-overview")
         show(page, site, "email-sender")
-        expect(page.locator(".lane-name")).to_have_text([socket.gethostname(), "No leader"])
+        expect(page.locator(".lane-name")).to_have_text(
+            [*[re.compile(rf"^{re.escape(socket.gethostname())}-\d+$")] * 5, "No leader"]
+        )
         expect(page.locator(".track .end")).to_have_class(["end failed"] * 5)
         expect(page.locator('[data-label="Ended"]', has_text="ConnectionRefusedError")).to_have_count(5)
         assert accessibility_faults(page) == []
@@ -531,7 +438,7 @@ def test_the_demo_shows_a_kill_a_pause_and_a_partition(browser, tmp_path):
                 expect(page.locator(".queue li")).to_have_count(3)
                 pose(page)
                 victim = page.locator(".lane:has(.bar.current) .lane-name").inner_text()
-                page.get_by_role("button", name=f"{fault} {victim}").click()
+                page.get_by_role("button", name=f"{fault} {victim}").dblclick(delay=150)
                 expect(page.locator(".demo li", has_text=f"Node {victim}")).to_contain_text(state)
                 expect(fact(page, "Leader")).to_have_text(re.compile(f"^[{'abc'.replace(victim, '')}]$"))
                 expect(page.locator(f'.lane[data-key="={victim}"] .bar.past')).not_to_have_count(0)
@@ -543,13 +450,15 @@ def test_the_demo_shows_a_kill_a_pause_and_a_partition(browser, tmp_path):
                     screenshot(page, "voters", section("Built-in cluster"))
                     page.go_back()
                 page.get_by_role("button", name=f"{repair} {victim}").click()
-                if fault == "Pause":  # after a third failure, a notice would take up much of the picture
+                if fault == "Pause":
                     expect(page.locator(".queue li")).to_have_count(3)
                     pose(page)
                     screenshot(page, "demo")
             expect(page.locator(".queue li")).to_have_count(3)
             expect(page.locator("#connection")).to_have_text("Live")
             expect(page.locator(".bar.gap")).not_to_have_count(0)
+            expect(state(page)).to_have_text("Leading")  # three faults in a row are no problem here
+            expect(page.locator("#view")).not_to_contain_text("in a row")
             expect(page.locator("#view")).not_to_contain_text("unknown")
             running.close()
             expect(page.locator("#connection")).to_have_text("Disconnected")

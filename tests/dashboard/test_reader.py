@@ -12,10 +12,12 @@ import pytest
 
 import incumbent
 from incumbent.dashboard import reader as readers
-from incumbent.dashboard.documents import ElectionPage, OverviewRow
-from incumbent.dashboard.feed import EventFeed, FeedSources, ViewQuery
-from incumbent.dashboard.index import PAGE_ROWS, ElectionIndex
+from incumbent.dashboard.documents import ElectionPage
+from incumbent.dashboard.feed import EventFeed, FeedSources
+from incumbent.dashboard.index import ElectionIndex
+from incumbent.dashboard.lists import PAGE_ROWS, ViewQuery
 from incumbent.dashboard.reader import SharedReader
+from incumbent.dashboard.rows import OverviewRow
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
@@ -106,7 +108,7 @@ async def until(condition):
 
 
 def leaders(reader):
-    return {row.name: row.leader for row in reader.index.overview("", "", 0)["rows"]}
+    return {row.name: row.leader for row in reader.index.list_view(ViewQuery("overview"))["rows"]}
 
 
 async def test_polling_finds_new_changed_and_vanished_elections(engine):
@@ -155,7 +157,7 @@ async def test_the_end_of_a_first_run_is_shown_before_the_next_listing(engine, m
         raise KeyError("no space")
 
     def outcome():
-        return reader.index.election("schedule/backup")["jobs"][0]["outcome"]
+        return reader.index.election("schedule/backup")["jobs"][0].outcome
 
     async with incumbent.connect(engine=engine, guardian=False) as cluster, asyncio.TaskGroup() as tasks:
         schedule = Schedule(cluster, "backup", at=next_tick, on_error="log")
@@ -228,7 +230,7 @@ async def test_a_one_off_job_is_a_problem_only_if_it_failed(engine, outcome, sta
         state,
         end,
         idle_after,
-        "web-1",
+        "web-1-4711",
     )
 
 
@@ -236,7 +238,7 @@ async def test_a_damaged_election_does_not_hide_the_others(engine):
     await stand(engine, "jobs", "one")
     await engine.write_cells("damaged", [CellWrite(CONTROL_CELL, b"?", None)], None)
     async with reading(Listing(engine)) as reader:
-        rows = reader.index.overview("", "", 0)["rows"]
+        rows = reader.index.list_view(ViewQuery("overview"))["rows"]
     assert [(row.name, row.label) for row in rows] == [("damaged", "Unreadable"), ("jobs", "Leading")]
 
 
@@ -267,7 +269,7 @@ def test_the_index_pages_filters_and_reorders():
         index.put(ElectionPage(OverviewRow(name, "election", state, ""), {}, name, ()))
 
     def names(search="", state="", offset=0):
-        return [row.name for row in index.overview(search, state, offset)["rows"]]
+        return [row.name for row in index.list_view(ViewQuery("overview", "", search, state, offset))["rows"]]
 
     for number in range(PAGE_ROWS + 1):
         put(f"job-{number:03}", "ok")
@@ -276,7 +278,13 @@ def test_the_index_pages_filters_and_reorders():
     assert names(offset=PAGE_ROWS) == names(offset=10**6) == [f"job-{PAGE_ROWS:03}"]
     assert names(state="problem") == names("JOB 007") == ["job-007"]
     assert names("007", "ok") == []
-    assert index.overview("", "", 0)["counts"] == {"problem": 1, "warning": 0, "ok": PAGE_ROWS, "idle": 0}
+    assert index.list_view(ViewQuery("overview"))["counts"] == {
+        "problem": 1,
+        "warning": 0,
+        "running": 0,
+        "ok": PAGE_ROWS,
+        "idle": 0,
+    }
 
 
 def test_overview_lists_a_problem_that_shards_share_once():
@@ -287,7 +295,7 @@ def test_overview_lists_a_problem_that_shards_share_once():
     rows.append(OverviewRow("standby/other/0-of-1", "standby", "problem", "", reason="c is down"))
     for row in rows:
         index.put(ElectionPage(row, {}, row.name, ()))
-    overview = index.overview("", "", 0)
+    overview = index.list_view(ViewQuery("overview"))
     assert overview["rows"] == [rows[1], rows[3], rows[4]]
-    assert overview["counts"] == {"problem": 3, "warning": 0, "ok": 0, "idle": 0}
-    assert index.overview("books", "", 0)["matches"] == 4
+    assert overview["counts"] == {"problem": 3, "warning": 0, "running": 0, "ok": 0, "idle": 0}
+    assert index.list_view(ViewQuery("overview", search="books"))["matches"] == 4

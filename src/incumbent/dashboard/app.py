@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 from pathlib import Path
-from typing import Annotated, Final, Literal, TypeAlias, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 import msgspec
 from starlette.applications import Starlette
@@ -14,10 +14,11 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from incumbent.dashboard.feed import EventFeed, ViewQuery
+from incumbent.dashboard.feed import EventFeed
+from incumbent.dashboard.lists import COLUMNS_BY_VIEW, ViewQuery
+from incumbent.dashboard.requests import OperationRequest
 from incumbent.errors import IncumbentError, InvalidInput, OutcomeUnknown
-from incumbent.leadership.election import Election
-from incumbent.leadership.state.control import REASON_CHARS_MAX
+from incumbent.leadership.connect import Cluster
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system.clock import wall_ms
@@ -40,19 +41,12 @@ SEARCH_CHARS_MAX: Final = 200
 OPERATION_S_MAX: Final = 45.0
 
 
-class OperationRequest(msgspec.Struct, frozen=True):
-    election: str
-    verb: Literal["pause", "resume", "drain", "undrain", "handover", "evict"]
-    reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
-    candidate: str | None = None
-
-
 class _FaultRequest(msgspec.Struct):
     node: str
     fault: str
 
 
-Operate: TypeAlias = Callable[[Election, OperationRequest, str], Awaitable[tuple[bool, str]]]
+Operate: TypeAlias = Callable[[Cluster, OperationRequest, str], Awaitable[tuple[bool, str]]]
 """Carries out a user's request. Returns whether it succeeded, and the result in words."""
 
 
@@ -100,26 +94,33 @@ async def _carry_out(feed: EventFeed, operate: Operate, asked: OperationRequest,
     reader = feed.reader
     if not asked.reason.strip():
         raise InvalidInput("reason", "is empty", "enter the reason for this change")
-    if asked.candidate is None and asked.verb in ("drain", "undrain", "evict"):
+    if asked.candidate is None and asked.verb in ("drain", "undrain", "release", "evict"):
         raise InvalidInput("candidate", "is missing", "specify the name of a candidate")
-    if asked.election not in reader.index.names:
+    if asked.election is None and asked.verb not in ("drain", "undrain"):
+        raise InvalidInput("election", "is missing", "specify the name of an election")
+    if asked.election is not None and asked.election not in reader.index.names:
         return _result("There is no election with this name.", HTTPStatus.NOT_FOUND)
     if reader.cluster is None:
         return _result("The engine is unreachable. Nothing was changed.", HTTPStatus.SERVICE_UNAVAILABLE)
     what = f"{asked.verb} {asked.candidate or ''}".rstrip()
-    logger.info("%s requests %s on %s: %s", user, what, asked.election, asked.reason)
+    where = asked.election or "all elections"
+    logger.info("%s requests %s on %s: %s", user, what, where, asked.reason)
     try:
         async with asyncio.timeout(OPERATION_S_MAX):
-            ok, text = await operate(reader.cluster.election(asked.election), asked, user)
+            ok, text = await operate(reader.cluster, asked, user)
     except (OutcomeUnknown, *TRANSIENT) as error:  # an earlier step of the operation may have taken effect
         ok, text = False, f"not confirmed, but it may have happened ({in_words(error)})"
     except IncumbentError as error:
         ok, text = False, in_words(error)
-    logger.info("%s on %s: %s", what, asked.election, text)
-    reader.refresh(asked.election)
-    feed.record(
-        asked.election, {"at": wall_ms(), "user": user, "what": what, "reason": asked.reason, "result": text}
-    )
+    logger.info("%s on %s: %s", what, where, text)
+    if asked.election is None:
+        page = ViewQuery("host", asked.candidate or "")
+        for name in reader.index.names:
+            reader.refresh(name)
+    else:
+        page = ViewQuery("election", asked.election)
+        reader.refresh(asked.election)
+    feed.record(page, {"at": wall_ms(), "user": user, "what": what, "reason": asked.reason, "result": text})
     return JSONResponse({"ok": ok, "text": text})
 
 
@@ -135,10 +136,13 @@ def _file(url: str, path: Path) -> Route:
 def _query(request: Request) -> ViewQuery:
     given = request.query_params
     view, offset = given.get("view", "overview"), given.get("offset", "")[:9]
-    if view != "overview":
+    if view in ("election", "host", "voters"):
         return ViewQuery(view, given.get("name", ""))
+    if view not in COLUMNS_BY_VIEW:
+        raise InvalidInput("view", "is unknown", f"use one of {', '.join(COLUMNS_BY_VIEW)}")
     search = given.get("q", "")[:SEARCH_CHARS_MAX]
-    return ViewQuery(view, "", search, given.get("state", ""), int(offset) if offset.isdecimal() else 0)
+    start = int(offset) if offset.isdecimal() else 0
+    return ViewQuery(view, "", search, given.get("state", ""), start, given.get("sort", ""))
 
 
 async def _body(request: Request, kind: type[T]) -> T:

@@ -8,10 +8,11 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Protocol
 
 import msgspec
 
+from incumbent.dashboard.lists import ViewQuery
 from incumbent.dashboard.reader import SharedReader
 from incumbent.recipes.tasks import first_end
 from incumbent.system.clock import wall_ms
@@ -41,20 +42,12 @@ class FeedSources:
     demo: DemoControls | None = None
 
 
-class ViewQuery(NamedTuple):
-    view: str
-    name: str = ""
-    search: str = ""
-    state: str = ""
-    offset: int = 0
-
-
 class EventFeed:
     def __init__(self, reader: SharedReader, sources: FeedSources, *, operations: bool) -> None:
         self.reader, self.sources = reader, sources
         self.viewers = 0
         self._allows_operations = operations
-        self._operations = deque[tuple[str, dict[str, Any]]](maxlen=OPERATIONS_KEPT)
+        self._operations = deque[tuple[ViewQuery, dict[str, Any]]](maxlen=OPERATIONS_KEPT)
         self._voters: dict[str, Any] = {"nodes": [], "findings": []}
         self._faults: Sequence[str] = ()
         self._cache: dict[ViewQuery, bytes] = {}
@@ -69,8 +62,8 @@ class EventFeed:
         self._closed = True
         self.reader.index.notify()
 
-    def record(self, election: str, operation: dict[str, Any]) -> None:
-        self._operations.appendleft((election, operation))
+    def record(self, page: ViewQuery, operation: dict[str, Any]) -> None:
+        self._operations.appendleft((page, operation))
         self.reader.index.notify()
 
     async def events(self, query: ViewQuery) -> AsyncGenerator[bytes, None]:
@@ -106,11 +99,15 @@ class EventFeed:
                 view = self._voters
             elif query.view == "election":
                 view = index.election(query.name)
-                view["operations"] = [one for name, one in self._operations if name == query.name]
+                pages = {ViewQuery("election", group) for group in index.groups_of(query.name)}
+                view["operations"] = [one for page, one in self._operations if page in pages]
                 if view["row"] is not None and view["row"].state == "problem":
                     view["why"] += self._faults
+            elif query.view == "host":
+                view = index.host(query.name)
+                view["operations"] = [one for page, one in self._operations if page == query]
             else:
-                view = index.overview(query.search, query.state, query.offset)
+                view = index.list_view(query)
             self._cache[query] = msgspec.json.encode(view)
         return self._cache[query]
 
@@ -123,6 +120,7 @@ class EventFeed:
             "error": [health.error, *faults] if health.error else [],
             "now": wall_ms(),
             "as_of": reader.as_of_ms,
+            "waits_until": reader.waits_until_ms,
             "engine": self.sources.engine,
             "announced": reader.announced,
             "sweep_ms": round(reader.sweep_s * 1000),

@@ -2,6 +2,7 @@
 
 Three loops feed the index: one lists the groups, one reads those that the engine announces, and one sweeps
 through all of them at a fixed rate. The sweep finds what is not announced, such as an expired session.
+A fourth finds out whether the engine waits after a loss of data, when there may be no group to show that.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from itertools import islice
 from time import monotonic
 from typing import Final, NamedTuple
 
-from incumbent.dashboard.documents import read_page, unreadable_page
+from incumbent.dashboard.documents import Observations, read_page, unreadable_page
 from incumbent.dashboard.index import ElectionIndex
 from incumbent.engines.api import AnnouncingEngine, Engine, StoredGroup
 from incumbent.engines.inputs import check_name
@@ -28,6 +29,7 @@ from incumbent.errors import (
     WatchLost,
 )
 from incumbent.leadership.connect import Cluster, connect, context_of
+from incumbent.leadership.reports.explanation import StatementCode
 from incumbent.leadership.reports.listing import as_listing, enclosing_share, for_each_group, shown_groups
 from incumbent.leadership.reports.summary import KIND_BY_CELL, ElectionKind, kind_of
 from incumbent.leadership.state.control import CONTROL_CELL
@@ -55,6 +57,7 @@ ANNOUNCED_RATE_MAX: Final = 200
 """Announcements cause at most this many elections to be read each second."""
 ANNOUNCED_MAX: Final = 10_000
 """Announcements that wait to be read. Further ones are left to the sweep."""
+ANY_GROUP: Final = "incumbent"
 
 
 class EngineHealth(NamedTuple):
@@ -66,11 +69,18 @@ class EngineHealth(NamedTuple):
 class _Tracked:
     cells: tuple[str, ...]
     read_s: float = 0.0  # when the read that the index shows began
-    unrecorded_end: tuple[int, int] | None = None
+    observations: Observations | None = None
 
 
 class SharedReader:
-    def __init__(self, open_engine: Callable[[], Awaitable[Engine]], prefix: str, poll_rate: int) -> None:
+    def __init__(
+        self,
+        open_engine: Callable[[], Awaitable[Engine]],
+        prefix: str,
+        poll_rate: int,
+        expected: Collection[StatementCode] = (),
+    ) -> None:
+        """An `expected` problem is not shown."""
         if prefix:
             check_name("--prefix", prefix)  # or the page would report it as the engine's error, forever
         self.index = ElectionIndex()
@@ -78,6 +88,9 @@ class SharedReader:
         self.viewed = Counter[str]()
         self.announced = False
         self.as_of_ms: int | None = None  # when the whole index was last current
+        self.waits_until_ms: int | None = None  # while the engine starts no term
+        self._expected = expected
+        self._connected_ms = 0
         self._open_engine, self.prefix, self._poll_rate = open_engine, prefix, poll_rate
         self._health = EngineHealth("loading")
         self._answered_s = monotonic()
@@ -128,7 +141,14 @@ class SharedReader:
             async with connect(engine=engine) as self.cluster:
                 self._tracked.clear()
                 self._list_now.clear()
-                await first_end(self._list(engine), self._listen(engine), self._read_pending(), self._sweep())
+                self._connected_ms = wall_ms()
+                await first_end(
+                    self._list(engine),
+                    self._listen(engine),
+                    self._read_pending(),
+                    self._sweep(),
+                    self._follow_wait(engine),
+                )
         finally:
             self.cluster = None
             await engine.close()
@@ -223,15 +243,24 @@ class SharedReader:
         while True:
             next_s, due_s = monotonic() + count / self._poll_rate, monotonic() - POLL_S
             # Open pages go first, in place of other elections, so the rate does not depend on viewers.
-            viewed = sorted(
-                (self._tracked[name].read_s, name) for name in self.viewed if name in self._tracked
-            )
+            groups = {group for name in self.viewed for group in self.index.groups_of(name)}
+            viewed = sorted((self._tracked[name].read_s, name) for name in groups if name in self._tracked)
             names = dict.fromkeys(
                 [*(name for _, name in viewed[: count // 2]), *islice(self._tracked, count)]
             )
             due = [name for name in names if self._tracked[name].read_s <= due_s]
             await self._read_all(self._groups(due[:count]))
             await sleep(next_s - monotonic())
+
+    async def _follow_wait(self, engine: Engine) -> None:
+        """The roster of any group has the wait. The other loops report errors."""
+        while True:
+            name = next(iter(self.index.names), self.prefix or ANY_GROUP)
+            with suppress(IncumbentError, TimeoutError):
+                async with asyncio.timeout(REQUEST_S_MAX):
+                    wait_s = (await engine.roster(name)).wait_s
+                self.waits_until_ms = wall_ms() + round(wait_s * 1000) if wait_s else None
+            await sleep(POLL_S)
 
     def _groups(self, names: Sequence[str]) -> list[StoredGroup]:
         return [
@@ -245,10 +274,12 @@ class SharedReader:
         assert self.cluster is not None
         context = context_of(self.cluster)
         name, began_s = group.name, monotonic()
-        noticed = self._tracked[name].unrecorded_end if name in self._tracked else None
+        before = self._tracked[name].observations if name in self._tracked else None
+        if before is None and self._health.state != "live":
+            before = Observations(arrival_ms=self._connected_ms)
         try:
             async with asyncio.timeout(REQUEST_S_MAX):
-                page = await read_page(context, name, group.cells, look_for, noticed)
+                page = await read_page(context, name, group.cells, look_for, before, self._expected)
         except NotAllowed as error:
             if name in self._tracked and name in self.index.names:
                 # Start again. If the login was revoked, the page must not just become empty.
@@ -265,7 +296,7 @@ class SharedReader:
             self._tracked[name] = _Tracked(group.cells, began_s)
             self.index.discard(name)
         else:
-            self._tracked[name] = _Tracked(page.cells, began_s, page.unrecorded_end)
+            self._tracked[name] = _Tracked(page.cells, began_s, page.observations)
             self.index.put(page)
         self._tracked.move_to_end(name)
 

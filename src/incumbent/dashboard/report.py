@@ -83,7 +83,7 @@ def _timelines(events: Sequence[HistoryEvent], judgement: ElectionJudgement) -> 
             {
                 "token": str(one.token),
                 "candidate": one.candidate,
-                "lane": process_of(one.candidate),  # not the host, whose processes' terms may overlap here
+                "lane": process_of(one.candidate),
                 "began": ms(one.start_ns),
                 "ended": ms(one.end_ns),
                 "reason": reason,

@@ -23,7 +23,7 @@ def _dashboard(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--allow-changes",
         action="store_true",
-        help="let users pause, resume, drain, hand over and force out a stuck leader; requires credentials",
+        help="let users pause, resume, drain, hand over, and free a lock or a stuck election; requires credentials",
     )
     parser.add_argument(
         "--allow-host",

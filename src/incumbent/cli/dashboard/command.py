@@ -10,8 +10,8 @@ from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
-from incumbent.cli.elections import caveats
-from incumbent.cli.elections.command import VERBS, WORDS, engine_faults, open_engine
+from incumbent.cli.dashboard.buttons import operate
+from incumbent.cli.elections.command import engine_faults, open_engine
 from incumbent.cli.options import find_url, parse_address
 from incumbent.dashboard.feed import DemoControls, FeedSources
 from incumbent.dashboard.reader import SharedReader
@@ -20,9 +20,7 @@ from incumbent.engines.cluster import REMOTE_EXAMPLE, RemoteSettings, parse_remo
 from incumbent.engines.cluster.doctor import findings
 from incumbent.engines.examination import Severity
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
-from incumbent.leadership.election import Election
-from incumbent.leadership.notice import STOP_GRACE_S
-from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.explanation import StatementCode
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.net.address import Address, show_address
 from incumbent.net.tls import Tls
@@ -30,15 +28,12 @@ from incumbent.system.interrupt import run_until_stopped
 from incumbent.voter.client.operator import NodeReport, Operator
 
 if TYPE_CHECKING:
-    from incumbent.dashboard.app import OperationRequest
     from incumbent.dashboard.server import DashboardSettings
 
 POLL_RATE: Final = 100
 POLL_RATE_MAX: Final = 10_000
 OPEN_TIMEOUT_S: Final = 10.0
 VOTERS_TIMEOUT_S: Final = 10.0
-WARM_S: Final = 10.0
-TIMEOUT_S: Final = 5.0
 
 
 def dashboard(arguments: argparse.Namespace) -> int:
@@ -57,7 +52,7 @@ def dashboard(arguments: argparse.Namespace) -> int:
         listen=listen_address(arguments.listen),
         users={} if arguments.credentials_file is None else read_credentials(arguments.credentials_file),
         hosts=arguments.allow_host,
-        operate=_operate if arguments.allow_changes else None,
+        operate=partial(operate, prefix=arguments.prefix) if arguments.allow_changes else None,
         tls_certificate=arguments.tls_certificate,
         tls_key=arguments.tls_key,
         insecure=arguments.insecure,
@@ -102,42 +97,13 @@ async def serve_dashboard(
             raise InvalidInput("URL", "would start a voter", f"list the running voters: {REMOTE_EXAMPLE}")
         voters = partial(_read_voters, parse_remote(resolved.parsed))
     opener = partial(open_engine, url, OPEN_TIMEOUT_S, read_only=settings.operate is None)
+    expected = () if demo is None else (StatementCode.FAILING,)  # its viewer causes the failures
     await serve(
-        SharedReader(opener, prefix, poll_rate),
+        SharedReader(opener, prefix, poll_rate, expected),
         FeedSources(engine=str(resolved), examine=examine, voters=voters, demo=demo),
         settings,
         lambda page: print(f"The dashboard is at {page}{route} (Ctrl-C stops it)", flush=True),
     )
-
-
-async def _operate(election: Election, asked: OperationRequest, user: str) -> tuple[bool, str]:
-    """Run the command behind a button, and return whether it succeeded and what it reports."""
-    if asked.verb == "pause":  # the command would record the user of this process
-        outcome = await election.operations.pause(by=user, reason=asked.reason)
-        warning = await caveats.after_pause(election)
-        return outcome.ok, f"paused, but {warning}" if warning else WORDS.get(outcome.code, "done")
-    # The dialog may have been open for a while, and a leader that works must not be forced out.
-    if asked.verb == "evict" and not await _is_stuck(election, asked.candidate):
-        return False, "this candidate is not stuck, so it was not removed"
-    arguments = argparse.Namespace(
-        candidate=asked.candidate,
-        to=asked.candidate,
-        warm=WARM_S,
-        drain=STOP_GRACE_S,
-        timeout=TIMEOUT_S,
-        wait=None,
-        force=True,
-        reason=Reason.EVICTED,
-    )
-    result = (await VERBS[asked.verb](election, arguments)).data
-    text = WORDS.get(result["code"], "done")
-    if asked.verb == "drain" and result["ok"] and not result["stopped"]:
-        text = "stored"
-    return result["ok"], f"{text}. {result['warning']}" if "warning" in result else text
-
-
-async def _is_stuck(election: Election, candidate: str | None) -> bool:
-    return any(one.candidate == candidate and one.ended for one in await election.candidates())
 
 
 async def _read_voters(remote: RemoteSettings) -> dict[str, Any]:

@@ -52,9 +52,20 @@ function copy(from, to) {
   update(to, ...from.childNodes);
 }
 
-export const named = (text) => h("span.name", null, text);
-// Backticks in a message mark a command.
-export const prose = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", null, part) : part));
+// Every space but a single one between two words is marked, so that names which differ in them look different.
+const ODD_SPACES = /(^\s+|\s+$|\s{2,}|[^\S ])/;
+// Backticks mark a command or an option. Any others belong to a name.
+const CODE = /`((?:incumbent|--)[\w ./=-]*)`/;
+const marked = (text, pattern, selector) => text.split(pattern).map((part, index) => (index % 2 ? h(selector, null, part) : part));
+
+export const named = (text) => h("span.name", null, typeof text === "string" ? marked(text, ODD_SPACES, "span.space") : text);
+
+// `command` is one with users' names in it, which only the server can tell apart from the text around it.
+export function prose(text, command) {
+  const parts = command ? text.split(`\`${command}\``) : [text];
+  return parts.map((part, index) => [index > 0 && h("code", null, command), marked(part, CODE, "code")]);
+}
+
 export const pill = (tone, text) => h(`span.pill.${tone}`, null, text);
 export const number = (value) => value.toLocaleString("en");
 export const plural = (count, word) => `${number(count)} ${word}${count === 1 ? "" : "s"}`;

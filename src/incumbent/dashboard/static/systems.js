@@ -1,5 +1,5 @@
-// Views of the systems built on elections, and of the built-in cluster's voters.
-import { capital, card, h, named, number, pill, plural, table } from "./dom.js";
+// The parts of an election's page that show the system built on it.
+import { card, h, named, number, pill, plural, table } from "./dom.js";
 
 const COLOURS = 8;
 const note = (text) => h("span.muted", null, text);
@@ -46,43 +46,6 @@ export function standby(data) {
       one.in_sync ? pill("ok", "In sync") : pill("problem", one.up ? "Out of sync" : "Down"),
       one.lag == null ? note("not reported") : [meter(one.lag, most), plural(one.lag, "record")],
     ])));
-}
-
-export function voters(data) {
-  const state = (one) => (one.problem
-    ? [pill("problem", "Unreachable"), h("small.muted.name", null, one.problem)]
-    : pill(one.leads ? "ok" : "idle", capital(one.state)));
-  const value = (one, field) => (one[field] == null ? note("–") : named(one[field].toLocaleString("en")));
-  return [
-    h("div.title", { "data-key": "voters" }, h("h1", { tabindex: -1 }, "Voters")),
-    data.findings.map((one) => h(`p.notice.${one.tone}.name`, null, one.text)),
-    data.nodes.length > 0 && card("Built-in cluster", note(`${data.nodes.filter((one) => !one.problem).length} of ${data.nodes.length} up`),
-      table(["Node", "State", "Role", "Term", "Applied", "Lag", "Version", "Address"], data.nodes.map((one) => [
-        `=${one.name}`, named(one.name), state(one),
-        ...["role", "term", "applied", "lag", "version", "address"].map((field) => value(one, field)),
-      ]))),
-  ];
-}
-
-const DEMO_STATES = {
-  running: ["ok", "Running"], killed: ["problem", "Killed"], paused: ["warning", "Paused"], partitioned: ["warning", "Partitioned"],
-};
-
-export function demo(data) {
-  const node = ({ name, state }) => {
-    const button = (fault, label, key = fault) =>
-      h("button", { "data-fault": fault, "data-node": name, "data-key": key, "aria-label": `${label} ${name}` }, label);
-    const recover = { killed: "Restart", paused: "Continue", partitioned: "Reconnect" }[state];
-    return h("li", { "data-key": name },
-      h("div.who", null, h("strong", null, `Node ${name}`), pill(...DEMO_STATES[state])),
-      h("div.buttons", null, recover
-        ? button("recover", recover, { killed: "kill", paused: "pause", partitioned: "partition" }[state])
-        : [button("kill", "Kill"), button("pause", "Pause"), button("partition", "Partition")]));
-  };
-  return h("section.demo", { "aria-label": "Demo controls" },
-    h("p", null, h("strong", null, "Demo. "), "Three processes are running on this machine. Break the leader and watch another take over."),
-    h("ul", null, data.map(node)),
-    h("p.name", { id: "demo-error", role: "status" }, data.error));
 }
 
 export function share(data) {
