@@ -22,7 +22,7 @@ from incumbent.engines.api import Cell, Roster
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.pruning import SLOTS_CELL, SLOTS_DIGITS_MAX
 from incumbent.leadership.reports.explanation import StatementCode
-from incumbent.leadership.reports.host_roles import working_candidates
+from incumbent.leadership.reports.host_roles import has_running_jobs, working_candidates
 from incumbent.leadership.reports.leader import Candidate, candidates_of
 from incumbent.leadership.reports.scheduled import OUTCOME_CELL, SCHEDULE_CELL
 from incumbent.leadership.reports.summary import (
@@ -95,6 +95,10 @@ async def read_page(
         return unreadable_page(name, cells, summary.problem.text)
     if summary.problem is not None and summary.problem.code in expected:
         summary = dataclasses.replace(summary, problem=None)
+    if has_running_jobs(name):  # it only has the name of a semaphore
+        summary = dataclasses.replace(
+            summary, kind=ElectionKind.MEMBERSHIP, leader=None, token=None, problem=None
+        )
     control = controls.read(Cell(values.get(CONTROL_CELL), 0))
     records = histories.as_told(histories.read(Cell(values.get(HISTORY_CELL), 0)), now_ms)
     observations = Observations(_unrecorded_end(summary, records, before, now_ms))
@@ -139,7 +143,7 @@ async def read_page(
         **system.data,
     }
     words = "\n".join((name, summary.kind, *summary.candidates[:CANDIDATES_SHOWN_MAX])).casefold()
-    hosts = _hosts(summary, roster)
+    hosts = await _read_hosts(context, summary, roster)
     drained = tuple(one for one in control.drained if host_of(one) == one)  # not single processes
     return ElectionPage(row, detail, words, cells, observations, jobs, hosts, drained)
 
@@ -200,10 +204,15 @@ def _with_holder(
     return replace(row, waiters=len(queue))
 
 
-def _hosts(summary: ElectionSummary, roster: Roster) -> dict[str, bool]:
-    """The host of a cron job is only in the queue during a run."""
+async def _read_hosts(context: ClientContext, summary: ElectionSummary, roster: Roster) -> dict[str, bool]:
+    """Return for each host whether it works here, or can begin to although it is drained."""
+    # The host of a cron job is only in the queue during a run.
     present = (*summary.candidates, *(job.host for job in summary.jobs if job.host))
     working = working_candidates(summary.name, summary.kind, roster)
+    working += (one.candidate for one in queue_of(roster) if one.info is None or summary.kind in LOCKS)
+    if summary.kind in (ElectionKind.PARTITIONS, ElectionKind.CACHE):  # their nodes need not be candidates
+        nodes = await context.engine.roster(f"membership/{summary.name}")
+        working += (one.candidate for one in queue_of(nodes))
     return dict.fromkeys(map(host_of, present), False) | dict.fromkeys(map(host_of, working), True)
 
 

@@ -7,7 +7,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from incumbent.dashboard.rows import OverviewRow
-from incumbent.leadership.reports.host_roles import DRAINED_WITH_HOST
+from incumbent.leadership.reports.host_roles import DRAINED_WITH_HOST, may_run_on
 
 NAMES_SHOWN_MAX: Final = 50
 
@@ -29,7 +29,7 @@ class HostRow(msgspec.Struct, gc=False):
     label: str = ""
     leads: int = 0  # the elections, schedules and shares in which its work may be running
     joined: int = 0  # those in which it takes part
-    uncovered: int = 0  # the locks and data systems in which its work may be running
+    uncovered: int = 0  # the locks and data systems that it uses or waits for
     drained: int = 0
     total: int = 0  # all elections, schedules and shares
 
@@ -70,8 +70,11 @@ def host_page(host: str, groups: Collection[HostedGroup]) -> dict[str, Any]:
 
     working = [group.row for group in groups if group.hosts.get(host)]
     covered = [group for group in groups if group.row.kind in DRAINED_WITH_HOST]
+    rows = host_rows(groups)
+    similar = [row.name for row in rows if (row.leads or row.uncovered) and may_run_on(row.name, host)]
     return {
-        "row": next((row for row in host_rows(groups) if row.name == host), None),
+        "row": next((row for row in rows if row.name == host), None),
+        "similar": sorted(similar)[:NAMES_SHOWN_MAX],
         "leads": shown([row for row in working if row.kind in DRAINED_WITH_HOST]),
         "uncovered": shown([row for row in working if row.kind not in DRAINED_WITH_HOST]),
         "undrained": shown([group.row for group in covered if host not in group.drained]),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from enum import StrEnum
@@ -16,7 +15,12 @@ from incumbent.engines.api import Roster, StoredGroup
 from incumbent.engines.inputs import LimitExceeded
 from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.reports.host_roles import DRAINED_WITH_HOST, working_candidates
+from incumbent.leadership.reports.host_roles import (
+    DRAINED_WITH_HOST,
+    has_running_jobs,
+    may_run_on,
+    working_candidates,
+)
 from incumbent.leadership.reports.listing import enclosing_share, for_each_group, stored_groups
 from incumbent.leadership.reports.shares import share_status
 from incumbent.leadership.reports.summary import LOCKS, ElectionKind, kind_of
@@ -25,11 +29,11 @@ from incumbent.leadership.state import history as histories
 from incumbent.leadership.state.cells import change_control
 from incumbent.leadership.state.control import (
     CONTROL_CELL,
-    DRAINED_MAX,
     NOTHING_SAID,
     Control,
     drained_names,
     is_drained,
+    with_drain,
 )
 from incumbent.leadership.state.history import HISTORY_CELL
 from incumbent.leadership.state.names import host_of, is_called
@@ -87,7 +91,6 @@ class HostDrain:
         self._context = context
         self._engine = context.engine
         self._groups = dict[str, StoredGroup]()
-        self._in_name = re.compile(rf"(?<![^\W_]){re.escape(host)}(?![^\W_])", re.IGNORECASE)
 
     @property
     def is_known(self) -> bool:
@@ -139,7 +142,7 @@ class HostDrain:
                     self._groups[share] = StoredGroup(share, (CONTROL_CELL,))
         if self.prefix:
             for group in await self._groups_under(f"semaphore/{self.prefix}"):
-                if _has_running_jobs(group.name):
+                if has_running_jobs(group.name):
                     self._groups[group.name] = group
 
     async def _groups_under(self, prefix: str) -> list[StoredGroup]:
@@ -183,7 +186,7 @@ class HostDrain:
                 self.failed[name] = "the drain was removed while this command waited"
         elif kind in DRAINED_WITH_HOST and (queue or group.cells):  # some engines list unused groups
             self._note_work(group, roster, control)  # in case the drain is rejected
-            control = await self._change(name, partial(_with_drain, self.host, own))
+            control = await self._change(name, partial(with_drain, "host", self.host, own))
             self.changed.add(name)
             roster = await self._engine.roster(name)  # a term may have begun just before the drain
         elif own:
@@ -252,9 +255,9 @@ class HostDrain:
 
     def _note_work(self, group: StoredGroup, roster: Roster, control: Control) -> None:
         name = group.name
-        working = _working(group, roster)
+        working = working_candidates(name, kind_of(name, group.cells), roster)
         others = [one for one in working if host_of(one) == one and one != self.host]
-        similar = [one for one in others if self._in_name.search(one)]
+        similar = [one for one in others if may_run_on(one, self.host)]
         self.unplaced[name] = others
         found = list(self._own_work(group, roster, control, working))
         found += [RemainingWork(name, one, HostActivity.SIMILAR_NAME) for one in similar]
@@ -279,27 +282,10 @@ class HostDrain:
                 yield RemainingWork(group.name, one.candidate, HostActivity.AWAITS_LOCK)
 
 
-def _with_drain(host: str, candidates: Sequence[str], control: Control) -> Control:
-    """Store the same names as `Operations.drain`, which would warn for each election that lacks the host."""
-    drained = {*control.drained, host}
-    if len(drained) > DRAINED_MAX:
-        raise InvalidInput(
-            "host", f"exceeds the limit of {DRAINED_MAX} drained names", "undrain others first"
-        )
-    drained.update(candidates[: max(0, DRAINED_MAX // 2 - len(drained))])
-    return replace(control, drained=tuple(sorted(drained)))
-
-
-def _working(group: StoredGroup, roster: Roster) -> list[str]:
-    if _has_running_jobs(group.name):
-        return [one.candidate for one in queue_of(roster)]
-    return working_candidates(group.name, kind_of(group.name, group.cells), roster)
-
-
 def _activity(group: StoredGroup, roster: Roster, control: Control, one: QueueEntry) -> HostActivity:
     """Return why a working candidate hasn't stopped."""
     kind = kind_of(group.name, group.cells)
-    if _has_running_jobs(group.name):
+    if has_running_jobs(group.name):
         return HostActivity.STUCK
     if _is_lock(group):
         return HostActivity.HOLDS_LOCK
@@ -323,8 +309,3 @@ def _is_key(group: StoredGroup) -> bool:
 def _is_lock(group: StoredGroup) -> bool:
     """A share's keys are locks too, but the drain of the share frees them."""
     return kind_of(group.name, group.cells) in LOCKS and not _is_key(group)
-
-
-def _has_running_jobs(name: str) -> bool:
-    """Return whether each member is a former leader whose jobs still run: see `contrib.running_jobs`."""
-    return name.startswith("semaphore/") and name.endswith("/running-jobs")

@@ -7,7 +7,7 @@ import { NOT_COVERED } from "./operations.js";
 export function host(data, query, _now, status) {
   const { row } = data;
   if (!row) return [title(query.get("name")), h("p.empty", null, "No candidate or host has this name.")];
-  const [tone, verdict] = verdictOf(row, status);
+  const [tone, verdict] = verdictOf(data, status);
   return [
     title(row.name, row,
       row.drained < row.total && button(status, "drainEverywhere", "Drain everywhere", { candidate: row.name }),
@@ -27,11 +27,12 @@ export function host(data, query, _now, status) {
 }
 
 // Only a host that can't begin any covered work is green, and only by current and complete data.
-function verdictOf(row, status) {
+function verdictOf({ row, similar }, status) {
   const tone = row.drained ? "warning" : "idle";
   if (row.leads) return [tone, `may still be working in ${plural(row.leads, "name")}, so don't switch it off.`];
   if (status.state !== "live" || status.waits_until != null) return ["warning", "may be working, because the engine can't show that now."];
-  if (row.uncovered) return [tone, `holds locks or runs data systems (${number(row.uncovered)}), but leads nothing else.`];
+  if (row.uncovered) return [tone, "still uses locks or data systems, so don't switch it off."];
+  if (similar.length) return [tone, `may be the host of these working candidates, which need their own drain: ${similar.join(", ")}.`];
   if (!row.drained || row.drained < row.total) return [tone, "leads nothing now, but can at any time, because it isn't drained everywhere."];
   return ["ok", "leads nothing, and is drained in all elections, schedules and shares."];
 }

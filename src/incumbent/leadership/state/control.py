@@ -8,12 +8,13 @@ Releases before 0.5.0 ignore the field `evicted`, and drop it when they write th
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
 from incumbent.engines.api import Cell
-from incumbent.errors import EngineError
+from incumbent.errors import EngineError, InvalidInput
 from incumbent.leadership.state.names import host_of
 
 CONTROL_CELL: Final = "incumbent.control"
@@ -92,6 +93,16 @@ _decoder: Final[msgspec.json.Decoder[Control]] = msgspec.json.Decoder(Control)
 def is_drained(candidate: str, control: Control) -> bool:
     """Return whether the candidate or its host is drained."""
     return bool(control.drained) and (candidate in control.drained or host_of(candidate) in control.drained)
+
+
+def with_drain(field: str, name: str, found: Sequence[str], control: Control) -> Control:
+    """`found` are the current candidates of that name or host. Raises InvalidInput for `field` if too many are drained."""
+    drained = {*control.drained, name}
+    if len(drained) > DRAINED_MAX:
+        raise InvalidInput(field, f"exceeds the limit of {DRAINED_MAX} drained names", "undrain others first")
+    # The full names show a repeated drain that a stopped host existed. Half of the room is kept for operators.
+    drained.update(found[: max(0, DRAINED_MAX // 2 - len(drained))])
+    return msgspec.structs.replace(control, drained=tuple(sorted(drained)))
 
 
 def drained_names(control: Control) -> list[str]:
