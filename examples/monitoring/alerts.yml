@@ -76,7 +76,7 @@ groups:
     rules:
       # A run is overdue a minute after it was due, as in `incumbent list`. The first part is what the leader expects,
       # and its range bridges a failover. The second is for an election without a leader, or whose leader no longer
-      # responds to scrapes. It uses what former leaders last knew.
+      # responds to scrapes. It uses what former leaders last knew. A job that is running is left to the next rule.
       - alert: IncumbentJobOverdue
         expr: >-
           time() - (
@@ -86,14 +86,26 @@ groups:
               and on (election) sum by (election) (incumbent_leads) == 0
             )
           ) > 60
+          unless on (election, job_id) max_over_time(incumbent_job_slow_time_seconds[2m]) > 0
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: A run of {{ $labels.election }} {{ $labels.job_id }} is {{ $value | humanizeDuration }} overdue
           description: >-
-            The previous run hangs, or its scheduler is blocked or has ended. Run `incumbent list URL`, and read the
-            last leader's log.
+            Its scheduler is blocked or has ended, or a run hangs on a former leader. Run `incumbent list URL`, and
+            read the last leader's log.
+
+      # The leader exports when its current run becomes slow, as in `incumbent list`. The range bridges missed scrapes
+      # and the pause between two attempts. `for` is no shorter, so a run that ends in time fires nothing.
+      - alert: IncumbentJobSlow
+        expr: time() - (max by (election, job_id) (max_over_time(incumbent_job_slow_time_seconds[2m])) > 0) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A run of {{ $labels.election }} {{ $labels.job_id }} has taken far longer than expected
+          description: It may hang. Run `incumbent list URL`, and read the log of the host that it names.
 
       # The first part lasts until a run succeeds, and its range bridges a failover. The second is for a frequent job
       # whose failures the scrapes may miss. A single failure fires nothing if the next run soon succeeds.

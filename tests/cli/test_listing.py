@@ -36,7 +36,7 @@ async def cluster(tmp_path):
 @pytest.fixture
 def run(tmp_path, capsys):
     async def run(command, *words):
-        assert await asyncio.to_thread(main, [command, f"local://{tmp_path}", "--timeout", "45", *words]) == 0
+        assert await asyncio.to_thread(main, [command, f"local://{tmp_path}", *words, "--timeout", "45"]) == 0
         output = capsys.readouterr().out
         return json.loads(output) if "--json" in words else output
 
@@ -130,6 +130,39 @@ async def test_list_shows_the_last_run_of_schedules_and_cron_jobs(cluster, run):
         assert await once.claim(term)
     ((job,),) = (one.jobs for one in await cluster.elections("cron"))
     assert (job.host, job.next_run_ms, job.overdue) == ("b", (started + 3600) * 1000, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("age_s", "is_slow"), [(100, False), (4000, True)])
+async def test_list_status_and_why_agree_on_a_running_job(cluster, run, age_s, is_slow):
+    tick = round(time.time()) - age_s
+    now = [tick - 1]
+    schedule = Schedule(
+        cluster,
+        "s",
+        at=lambda after: tick if after < tick else tick + 3600,
+        wall=lambda: now[0],
+        at_least_once=True,
+    )
+    async with background(schedule.run(lambda *_: asyncio.Event().wait())):
+        await until(schedule.last)
+        now[0] = tick
+
+        async def is_running():
+            return (await cluster.elections())[0].jobs[0].outcome == "running"
+
+        await until(is_running)
+        outputs = [await run("list"), await run("status", "schedule/s"), await run("why", "schedule/s")]
+        (earlier,) = await cluster.elections()
+        await asyncio.sleep(0.01)
+        (later,) = await cluster.elections()
+    row = outputs[0].splitlines()[1]
+    assert "  warning: The last run" in row if is_slow else row.endswith("  running")
+    for output in outputs:
+        assert "is running" in output
+        assert "overdue" not in output
+        assert ("has outlasted the time between two runs" in output) is is_slow
+    assert listing._without_running_times(earlier) == listing._without_running_times(later)
 
 
 @pytest.mark.slow

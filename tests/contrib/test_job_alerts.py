@@ -127,12 +127,13 @@ def test_prometheus_fires_the_alert_for_each_kind_of_stuck_job_and_for_no_other(
         ("apscheduler-loop", "blocked"),
         ("celery-beat", "unsent"),
     }
+    running = {("schedule/hung", ""), ("apscheduler", "hung")}
     with ExitStack() as stack:
         hosts = [Host(stack, tmp_path / name) for name in ("first", "second")]
         query = stack.enter_context(prometheus(tmp_path, [host.serve() for host in hosts], [RULES]))
 
-        def alerted(selector):
-            found = query(f'last_over_time(ALERTS{{alertname="IncumbentJobOverdue",{selector}}}[1h])')
+        def alerted(names="IncumbentJobOverdue|IncumbentJobSlow"):
+            found = query(f'last_over_time(ALERTS{{alertname=~"{names}",alertstate="firing"}}[1h])')
             return {(one["metric"]["election"], one["metric"].get("job_id", "")) for one in found}
 
         hosts[0].start(*jobs)
@@ -143,7 +144,9 @@ def test_prometheus_fires_the_alert_for_each_kind_of_stuck_job_and_for_no_other(
         hand_over(hosts[0].url)
         until(lambda: hosts[0].next_run("former_leader"))
 
-        until(lambda: alerted('alertstate="firing"') >= stuck, 420)
-        assert alerted('alertstate="firing"') == stuck
+        until(lambda: alerted() >= stuck, 420)
+        assert alerted() == stuck
+        assert running <= alerted("IncumbentJobSlow") - alerted("IncumbentJobOverdue")
+        assert ("schedule/ended", "") in alerted("IncumbentJobOverdue")
         assert not query(f'last_over_time(ALERTS{{election="{HEALTHY}",alertstate="firing"}}[1h])')
         assert query('incumbent_job_runs_total{job_id="removed",outcome="succeeded"} > 0')

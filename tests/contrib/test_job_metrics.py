@@ -56,6 +56,9 @@ class Job:
     def last_run(self):
         return self._value("job_last_run_time_seconds")
 
+    def slow_time(self):
+        return self._value("job_slow_time_seconds")
+
     def failing(self):
         return self._value("job_failing")
 
@@ -321,7 +324,7 @@ def test_a_run_that_its_executor_cannot_start_counts_as_failed(registry, new):
 def test_the_schedulers_thread_writes_no_metrics(registry):
     """A signal handler that interrupts it would wait for jobs that need the same locks."""
     recorded = {"a": LastTick(1, next=2)}
-    report = scheduler_report.SchedulerReport("e", lambda: recorded, dict, tuple, lambda _: 0)
+    report = scheduler_report.SchedulerReport("e", lambda: recorded, dict, dict, tuple, lambda _: 0)
     report.started("a", 1)
     report.dispatched("a", RunOutcome.SENT)
     assert job_labels(registry) == set()
@@ -498,3 +501,40 @@ def test_a_failed_daily_job_is_no_problem_once_it_is_not_scheduled(
     monkeypatch.setattr(dispatch, "STARTUP_S", 0)
     getattr(scheduler, change)("a")
     until(lambda: job.failing() == 0 and jobs_at(election_engine.url)["a"].error is None)
+
+
+@pytest.mark.parametrize("at_least_once", [False, True])
+async def test_a_schedule_exports_when_its_current_run_becomes_slow(hourly, job, at_least_once):
+    async with hourly.running(at_least_once=at_least_once):
+        await processes.until(job.next_run)
+        assert job.slow_time() == 0
+        hourly.now = 11 * HOUR
+        assert await processes.until(job.slow_time) == 12 * HOUR + 60
+        hourly.results.put_nowait(None)
+        await processes.until(lambda: job.slow_time() == 0)
+
+
+def test_only_a_leader_exports_a_slow_time(registry):
+    JobsReport("e").running({"": 5})
+    assert Job(registry, "e").slow_time() == 0
+    report_campaign("e", "a").tell(event(EventKind.ELECTED))
+    assert Job(registry, "e").slow_time() == 5
+
+
+@pytest.mark.slow
+def test_apscheduler_exports_the_slow_time_of_a_late_run_as_listings_have_it(registry, new, election_engine):
+    job = Job(registry, "jobs", "a")
+    released = threading.Event()
+    scheduler = new()
+    now = datetime.now(UTC)
+    late = now - timedelta(minutes=30)
+    scheduler.add_job(released.wait, "interval", hours=1, id="a", next_run_time=late, misfire_grace_time=None)
+    try:
+        leading(scheduler)
+        slow_time = until(job.slow_time)
+        began = jobs_at(election_engine.url)["a"].began_ms / 1000
+        assert began >= now.timestamp() - 1
+        assert slow_time == pytest.approx(began + HOUR + 60, abs=1.01)
+    finally:
+        released.set()
+    until(lambda: job.slow_time() == 0)

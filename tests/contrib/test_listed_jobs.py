@@ -274,3 +274,70 @@ def test_the_details_survive_a_failover_and_a_removed_job_is_not_overdue():
     assert jobs(two) == [("host-1", True), ("host-1", True), ("host-2", None)]
     two.forget_next(100.0)
     assert jobs(two) == [("host-1", None), ("host-1", True), ("host-2", None)]
+
+
+def becomes_slow(record, at):
+    """Check that listings and metrics both find the run slow after that time, and return it."""
+    cells = {CELL: record.dump(1 << 18)}
+    (before,) = read_jobs(cells, (), at * 1000, QueueHead(9, "host"))
+    (after,) = read_jobs(cells, (), (at + 1) * 1000, QueueHead(9, "host"))
+    assert (before.slow, after.slow, after.overdue) == (False, True, False)
+    assert record.slow_times() == {"a": at}
+    return after
+
+
+def submit(record, at, *, interval_s=3600, delay_s=0):
+    record.begin({"a": LastTick(at, "", "host", at + interval_s, began=at + delay_s)})
+
+
+@pytest.mark.parametrize(
+    ("error", "previous_ms", "limit_s"), [(None, 100_000, 300), ("KeyError", None, 3660)]
+)
+@pytest.mark.parametrize("delay_s", [0, 3000])
+def test_a_run_is_compared_with_a_previous_success_from_when_it_began(error, previous_ms, limit_s, delay_s):
+    one = TickRecord("e", tuple)
+    submit(one, 0)
+    one.end_run("a", 0, error, 100)
+    assert one.slow_times() == {}
+    two = TickRecord("e", tuple)
+    two.load(one.dump(1 << 18))
+    submit(two, 3600, delay_s=delay_s)
+    job = becomes_slow(two, 3600 + delay_s + limit_s)
+    assert (job.began_ms, job.previous_duration_ms) == ((3600 + delay_s) * 1000, previous_ms)
+
+
+def test_a_lost_run_does_not_get_the_previous_duration():
+    one = TickRecord("e", tuple)
+    submit(one, 0)
+    one.end_run("a", 0, None, 100)
+    submit(one, 3600, delay_s=5)
+    two = TickRecord("e", tuple)
+    two.load(one.dump(1 << 18))
+    (job,) = read_jobs({CELL: two.dump(1 << 18)}, (), 0)
+    assert (job.outcome, job.began_ms, job.duration_ms, two.last["a"].took) == (
+        "unknown",
+        3_605_000,
+        None,
+        None,
+    )
+
+
+@pytest.mark.parametrize("is_skipped", [False, True])
+def test_later_ticks_do_not_hide_a_hang(is_skipped):
+    record = TickRecord("e", tuple)
+    submit(record, 0, interval_s=10)
+    record.end_run("a", 0, None, 5)
+    for at in range(10, 200, 10):
+        submit(record, at, interval_s=10)
+        if is_skipped and at > 10:
+            record.overlap("a", runs_here=True)
+    assert becomes_slow(record, 75).began_ms == 10_000
+
+
+def test_overlapping_runs_that_end_are_not_slow():
+    record = TickRecord("e", tuple)
+    for at in range(0, 1000, 100):
+        submit(record, at, interval_s=100)
+        if at:
+            record.end_run("a", at - 100, None, 150)
+            becomes_slow(record, at + 225)

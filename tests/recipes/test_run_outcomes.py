@@ -29,6 +29,10 @@ class Gauge:
     """Takes the place of the metrics, and is shared by all processes of a story."""
 
     is_failing = False
+    slow_time = None
+
+    def running(self, slow_times):
+        (self.slow_time,) = slow_times.values()
 
     def failing(self, jobs):
         self.is_failing = bool(jobs)

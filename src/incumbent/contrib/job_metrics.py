@@ -29,6 +29,7 @@ COUNTED: Final = tuple(each for each in RunOutcome if each not in (RunOutcome.RU
 class JobFamilies(NamedTuple):
     last_run: Gauge
     next_run: Gauge
+    slow: Gauge
     runs: Counter
     failing: Gauge
 
@@ -44,6 +45,9 @@ def job_families() -> JobFamilies:
             "incumbent_job_next_run_time_seconds",
             "when a job's next run is due, as a Unix time",
             [*labels, "role"],
+        ),
+        slow=gauge(
+            "incumbent_job_slow_time_seconds", "when a job's current run becomes slow, as a Unix time", labels
         ),
         runs=Counter(
             "incumbent_job_runs_total", "runs of a job, by outcome", [*labels, "outcome"], registry=None
@@ -76,19 +80,25 @@ class JobSeries:
         self._is_multiprocess = is_multiprocess
         self._lock = threading.Lock()
         self._labels = dict[str, str]()  # by job
-        self._last = dict[str, float]()  # these two are by label
+        self._last = dict[str, float]()  # these three are by label
         self._due = dict[str, float]()
+        self._slow = dict[str, float]()
         self._failing = set[str]()  # labels
 
     def expect(self, due: Mapping[str, float]) -> None:
         if self._is_shared:
             return
-        earliest = dict[str, float]()
-        for job, at in due.items():
-            label = self._label_of(job)
-            earliest[label] = min(at, earliest.get(label, math.inf))
+        earliest = self._earliest_by_label(due)
         if earliest != self._due:
             self._due = earliest
+            self.write()
+
+    def running(self, slow_times: Mapping[str, float]) -> None:
+        if self._is_shared:
+            return
+        earliest = self._earliest_by_label({job: at for job, at in slow_times.items() if at < math.inf})
+        if earliest != self._slow:
+            self._slow = earliest
             self.write()
 
     def failing(self, jobs: Collection[str]) -> None:
@@ -119,6 +129,18 @@ class JobSeries:
                         gauge = self._families.next_run.labels(self._election, label, role)
                         gauge.set(self._next_run(label, role))
                     self._families.failing.labels(self._election, label).set(self._is_failing(label))
+                    self._families.slow.labels(self._election, label).set(self._slow_time(label))
+
+    def _earliest_by_label(self, times: Mapping[str, float]) -> dict[str, float]:
+        earliest = dict[str, float]()
+        for job, at in times.items():
+            label = self._label_of(job)
+            earliest[label] = min(at, earliest.get(label, math.inf))
+        return earliest
+
+    def _slow_time(self, label: str) -> float:
+        """As in listings, a run that has outlasted its term doesn't count as running."""
+        return self._slow.get(label, 0.0) if self._leads() else 0.0
 
     def _is_failing(self, label: str) -> float:
         """A former leader would never hear of the success that ends the alert."""
@@ -150,6 +172,7 @@ class JobSeries:
             self._families.failing.labels(self._election, label).set_function(
                 partial(self._is_failing, label)
             )
+            self._families.slow.labels(self._election, label).set_function(partial(self._slow_time, label))
             for role in (LEADER, FORMER_LEADER):
                 gauge = self._families.next_run.labels(self._election, label, role)
                 gauge.set_function(partial(self._next_run, label, role))

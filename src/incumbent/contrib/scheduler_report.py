@@ -1,4 +1,4 @@
-"""Works out for metrics when each job of APScheduler or Celery beat is next due, and which ones fail."""
+"""Works out for metrics when each job of APScheduler or Celery beat is next due, and which ones run or fail."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class SchedulerReport:
     The scheduler's thread only queues its reports, because a signal handler may interrupt it, and then wait for jobs
     that need the locks of the metrics.
 
-    `recorded` and `errors` return the record's entries. `running` and `running_elsewhere` are those of `JobLeader`.
+    `recorded`, `errors` and `slow_times` read the record. `running` and `running_elsewhere` are those of `JobLeader`.
     """
 
     def __init__(
@@ -36,6 +36,7 @@ class SchedulerReport:
         election: str,
         recorded: Callable[[], dict[str, LastTick]],
         errors: Callable[[], dict[str, str]],
+        slow_times: Callable[[], dict[str, float]],
         running: Callable[[], Collection[str]],
         running_elsewhere: Callable[[str], int],
     ) -> None:
@@ -44,6 +45,7 @@ class SchedulerReport:
         self._report = JobsReport(election)
         self._recorded = recorded
         self._errors = errors
+        self._slow_times = slow_times
         self._running = running
         self._running_elsewhere = running_elsewhere
         self._due: Mapping[str, float] = {}  # as last reported
@@ -105,9 +107,10 @@ class SchedulerReport:
                 self._due = self._next_runs()
                 self._report.expect(self._due)
                 self._report.failing(self._failing_jobs())
+                self._report.running({job: at for job, at in self._slow_times().items() if job in self._due})
 
     def _failing_jobs(self) -> list[str]:
-        """A paused or removed job is not due. A long run that prevents the next one makes its job overdue instead."""
+        """A paused or removed job is not due. A long run that prevents the next one becomes slow instead."""
         return [job for job, error in self._errors().copy().items() if job in self._due and error != OVERLAP]
 
     def _next_runs(self) -> dict[str, float]:

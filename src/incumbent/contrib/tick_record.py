@@ -10,6 +10,9 @@ The cell is a JSON object:
   began it, and when its next tick is due. Either may be null.
 - `errors` (0.4.0), for listings: for each job whose last run is not known to have succeeded, its `ScheduledJob.error`.
 - `took` (0.8.0), for listings: for each entry of `last`, the seconds from the submission of its run to its end, or null.
+  Since 0.9.0, an open job has those of its previous run, if that succeeded. Release 0.8.0 doesn't show them for an open job.
+- `delays` (0.9.0), for listings: for each entry of `last`, the whole seconds from when its run was due to its submission. While
+  runs overlap and none of them ends, the first one's submission counts, so this is negative. It is left out if all are 0.
 - `ran` (0.8.0), for listings: for each job whose last tick was skipped because of an earlier run, when that run was due.
 - `terms` (0.9.0): for a term's token, the indexes in `last` of the ticks that it has recorded and that may not have begun.
   Without this key, no report in `contrib/unstarted_ticks.py` applies.
@@ -34,7 +37,7 @@ from typing import Any, Final, NamedTuple
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import VersionConflict
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.reports.scheduled import OVERLAP, SCHEDULER_CELL
+from incumbent.leadership.reports.scheduled import OVERLAP, SCHEDULER_CELL, slow_time
 from incumbent.leadership.state.history import NOT_KNOWN
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
@@ -63,11 +66,21 @@ class LastTick(NamedTuple):
     token: str | None = None  # of the term that recorded it, until it is known what became of it
     is_owed: bool = False
     keep_until: float | None = None
+    began: float | None = None  # see `delays`
+    previous_took: float | None = None
 
     @property
     def run_at(self) -> float:
         """When the last run that really began was due."""
         return self.at if self.ran is None else self.ran
+
+    @property
+    def began_at(self) -> float:
+        return self.run_at if self.began is None else self.began
+
+    def without_earlier_runs(self) -> LastTick:
+        """Stop counting from the start of an overlapping run."""
+        return self._replace(began=None) if self.began_at < self.run_at else self
 
 
 class UnstartedTick(NamedTuple):
@@ -206,10 +219,28 @@ class TickRecord:
 
     def begin(self, ticks: Mapping[str, LastTick]) -> None:
         self._previous = {job: self.last.pop(job, None) for job in ticks}
-        self.last.update(ticks)
+        self.last.update({job: self._following(job, tick) for job, tick in ticks.items()})
         self.due_again = {job: tick for job, tick in self.due_again.items() if job not in ticks}
         self._open.update(ticks)
         self.unsaved = True
+
+    def _following(self, job: str, tick: LastTick) -> LastTick:
+        """Add what shows whether the new run is slow."""
+        previous = self._previous[job]
+        if previous is None:
+            return tick
+        if job in self._open:  # all of the overlapping runs may hang
+            return tick._replace(began=previous.began_at, previous_took=previous.previous_took)
+        return tick if job in self.errors else tick._replace(previous_took=previous.took)
+
+    def slow_times(self) -> dict[str, float]:
+        """Return when the run of each open job becomes slow. Another thread may call this."""
+        times = dict[str, float]()
+        for job in self._open.copy():
+            if (tick := self.last.get(job)) is not None:
+                interval_s = None if tick.next is None else tick.next - tick.at
+                times[job] = slow_time(tick.began_at, tick.previous_took, interval_s)
+        return times
 
     def amend(self, job: str, tick: LastTick) -> None:
         before = self.last.get(job)
@@ -220,7 +251,12 @@ class TickRecord:
                 took=before.took,
             )
             if before.at == tick.at:
-                tick = tick._replace(token=before.token, is_owed=before.is_owed)
+                tick = tick._replace(
+                    token=before.token,
+                    is_owed=before.is_owed,
+                    began=before.began,
+                    previous_took=before.previous_took,
+                )
         if before != tick:
             self.last[job] = tick
             self.unsaved = True
@@ -244,7 +280,7 @@ class TickRecord:
         previous = self._previous.get(job)
         if previous is not None:
             self.last[job] = self.last[job]._replace(
-                host=previous.host, took=previous.took, ran=previous.run_at
+                host=previous.host, took=previous.took, ran=previous.run_at, began=previous.began
             )
         has_ended = self.last[job].took is not None  # just after the executor rejected this tick
         if has_ended or not runs_here:  # otherwise that run may still be waiting for a thread
@@ -277,11 +313,14 @@ class TickRecord:
         """Only the run that began last decides the outcome. While that is going, an earlier one counts as the previous run."""
         tick = self.last.get(job)
         if tick is not None and tick.run_at == due:
-            self.last[job] = tick._replace(took=took)
+            self.last[job] = tick.without_earlier_runs()._replace(took=took)
             self.unsaved = True
             self.finish(job, error)
         elif job in self._open:
             self._set_error(job, error)
+            previous_took = took if error is None else None
+            self.last[job] = self.last[job].without_earlier_runs()._replace(previous_took=previous_took)
+            self.unsaved = True
             previous = self._previous.get(job)
             if previous is not None and previous.run_at == due:  # for `overlap` and `undo`
                 self._previous[job] = previous._replace(took=took)
@@ -378,8 +417,11 @@ class TickRecord:
             ticks, hosts = self.last.values(), dict[str, int]()
             content["by"] = [None if t.host is None else hosts.setdefault(t.host, len(hosts)) for t in ticks]
             content |= {"hosts": list(hosts), "next": [tick.next for tick in ticks]}
-            if any(tick.took is not None for tick in ticks):
-                content["took"] = [tick.took for tick in ticks]
+            took = [tick.previous_took if job in self._open else tick.took for job, tick in self.last.items()]
+            if any(each is not None for each in took):
+                content["took"] = took
+            if any(delays := [int(tick.began_at - tick.run_at) for tick in ticks]):
+                content["delays"] = delays
             if ran := {job: tick.ran for job, tick in self.last.items() if tick.ran is not None}:
                 content["ran"] = ran
             if keep := {job: tick.keep_until for job, tick in self.last.items() if tick.keep_until}:
@@ -402,9 +444,11 @@ def _entries_in(content: Mapping[str, Any]) -> dict[str, LastTick]:
     details = zip(schedules, hosts, content.get("next", unknown), content.get("took", unknown), strict=True)
     tokens = {index: token for token, indexes in content.get("terms", {}).items() for index in indexes}
     owed = set(content.get("owed", ()))
+    opened = {*content["open"]}
+    delays = content.get("delays", unknown)
     entries = dict[str, LastTick]()
     for index, ((job, at), detail) in enumerate(zip(content["last"].items(), details, strict=True)):
-        entries[job] = LastTick(
+        tick = LastTick(
             at,
             *detail,
             ran=content.get("ran", {}).get(job),
@@ -412,6 +456,11 @@ def _entries_in(content: Mapping[str, Any]) -> dict[str, LastTick]:
             is_owed=job in owed,
             keep_until=content.get("keep", {}).get(job),
         )
+        if delays[index]:
+            tick = tick._replace(began=tick.run_at + delays[index])
+        if job in opened:
+            tick = tick._replace(took=None, previous_took=tick.took)
+        entries[job] = tick
     return entries
 
 

@@ -25,7 +25,14 @@ from incumbent.errors import IncumbentError
 from incumbent.leadership.campaign.shutdown import record_end_of_job
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.reports.job_runs import ScheduleReport, recorded_jobs
-from incumbent.leadership.reports.scheduled import MISSED, SCHEDULE_CELL, Run, latest_run, outcome_of
+from incumbent.leadership.reports.scheduled import (
+    MISSED,
+    SCHEDULE_CELL,
+    Run,
+    latest_run,
+    outcome_of,
+    slow_time,
+)
 from incumbent.leadership.state.history import NOT_KNOWN
 from incumbent.leadership.term import Term
 from incumbent.recipes.ticks import Mark, Ticks, decode, next_after
@@ -62,6 +69,7 @@ class RunLog:
         self._numbers = count()
         self._error: str | None = None  # of the latest run that is over, in any term
         self._excused_until = math.inf  # a tick up to this time that didn't run is no fault
+        self._inherited: Run | None = None  # the latest record of earlier terms
         self._is_saved = True
         self._began_s = 0.0
         self._elected_s = self._loop.time()
@@ -128,6 +136,7 @@ class RunLog:
         if run is not None and run.took is None:
             self._set_error(NOT_KNOWN)
             return False
+        self._inherited = run
         self._set_error(None if run is None else run.error)
         mark = decode(checkpoint)
         if run is not None and run.at == mark.at and str(mark.token) in run.not_begun:
@@ -151,7 +160,11 @@ class RunLog:
             error=self._error,
         )
 
-    def began(self, run: Run, *, is_saved: bool) -> None:
+    def began(self, run: Run, following: float, *, is_saved: bool) -> None:
+        """`following` is when the next run is due."""
+        # Listings can only compare it with a run that is stored, and the metrics must agree with them.
+        previous = (self.last or self._inherited) if self._is_saved else None
+        self._report.set_slow_time(slow_time(run.began, run.previous_s(previous), run.interval_s(following)))
         self.last = run
         self._not_begun.clear()
         self._is_saved = is_saved
@@ -171,7 +184,9 @@ class RunLog:
     def ended(self, error: str | None) -> None:
         assert self.last is not None
         took_s = self._loop.time() - self._began_s
-        self._finish(replace(self.last, number=next(self._numbers), took=round(took_s, 3), error=error))
+        number = next(self._numbers)
+        self._finish(replace(self.last, number=number, took=round(took_s, 3), error=error, next=None))
+        self._report.set_slow_time(math.inf)
         self._excused_until = self._wall()
         self._report.count(outcome_of(error))
         record_end_of_job(error)
@@ -192,6 +207,12 @@ class RunLog:
     def _set_error(self, error: str | None) -> None:
         self._error = error
         self._report.set_failing(is_failing=error is not None)
+
+    @property
+    def took_s(self) -> float:
+        """The duration of the latest run, or 0 if that is unknown."""
+        run = self.last or self._inherited
+        return 0.0 if run is None else run.took or 0.0
 
     def on_checkpoint(self) -> None:
         """The latest record has been written with the checkpoint."""

@@ -1,6 +1,7 @@
 """The kind, the problem and the scheduled jobs in an election's summary."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -55,7 +56,9 @@ def test_a_silent_leader_and_an_unreadable_cell_are_problems():
 )
 def test_records_of_earlier_releases_are_never_overdue(cell, content, host):
     found = summary("e", ENDED | {cell: json.dumps(content).encode()}, now_s=10**9)
-    assert found.jobs == (ScheduledJob(name="", last_run_ms=5000, host=host, next_run_ms=None, overdue=None),)
+    expected = ScheduledJob(name="", last_run_ms=5000, host=host, next_run_ms=None, overdue=None)
+    began_ms = 1000 if cell == "last-runs" else None  # from the history
+    assert found.jobs == (replace(expected, began_ms=began_ms),)
 
 
 @pytest.mark.parametrize(

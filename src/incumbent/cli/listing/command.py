@@ -135,6 +135,8 @@ def _row(one: ElectionSummary) -> tuple[str, ...]:
 def _activity(one: ElectionSummary) -> str:
     if not one.candidates:
         return "idle"
+    if any(job.outcome == RunOutcome.RUNNING for job in one.jobs):
+        return "running"
     return "waiting for a slot" if is_semaphore_queue(one.name) else "ok"
 
 
@@ -143,7 +145,8 @@ def _state(one: ElectionSummary) -> str:
     if one.problem is None:
         return paused if one.paused else _activity(one)
     is_also_paused = one.paused and one.problem.code is not StatementCode.PAUSED
-    return f"{paused}; {one.problem.text}" if is_also_paused else one.problem.text
+    text = f"warning: {one.problem.text}" if one.problem.code is StatementCode.SLOW else one.problem.text
+    return f"{paused}; {text}" if is_also_paused else text
 
 
 def prune_command(arguments: argparse.Namespace) -> int:

@@ -39,6 +39,10 @@ class JobInstrument(Protocol):
         """Replace the jobs whose last run is not known to have succeeded."""
         ...
 
+    def running(self, slow_times: Mapping[str, float]) -> None:
+        """Replace the jobs that are running, each with the time at which its run becomes slow."""
+        ...
+
     def ran(self, job: str, at: float) -> None: ...
 
     def count(self, job: str, outcome: RunOutcome) -> None: ...
@@ -73,6 +77,9 @@ class JobsReport:
     def failing(self, jobs: Collection[str]) -> None:
         self._each(lambda instrument: instrument.failing(jobs))
 
+    def running(self, slow_times: Mapping[str, float]) -> None:
+        self._each(lambda instrument: instrument.running(slow_times))
+
     def ran(self, job: str, at: float) -> None:
         self._each(lambda instrument: instrument.ran(job, at))
 
@@ -94,8 +101,8 @@ def recorded_jobs(cell: str, value: bytes | None) -> tuple[ScheduledJob, ...]:
 class ScheduleReport:
     """Follows a `Schedule`. `ticks` returns the first tick after a time.
 
-    While a run is going, the following tick is the next one due. So a run that hangs becomes overdue without
-    any further report, and a long run that ends before that tick does not.
+    A run's start reports when it becomes slow, and that the following tick is the next one due. So a run that hangs
+    fires an alert without any further report, even if the alert rules only know the next run.
     """
 
     def __init__(self, election: str, ticks: Callable[[float], float], *, at_least_once: bool) -> None:
@@ -116,8 +123,6 @@ class ScheduleReport:
 
     def resume(self, value: bytes, last: float) -> None:
         """Continue from the stored record, whose tick is `last`."""
-        if not self._report.is_wanted:
-            return
         with logged_failure(self._election):
             self._unfinished = self._ticks(last)
             for job in recorded_jobs(SCHEDULE_CELL, value):
@@ -132,10 +137,17 @@ class ScheduleReport:
         self._unfinished = until
         self._expect(until)
 
+    def first_unfinished(self, at: float) -> float:
+        """Each attempt may be for a newer tick, so a run that never finishes would always look punctual."""
+        return min(at, self._unfinished) if self._at_least_once else at
+
     def began(self, at: float) -> None:
         self._report.ran(ONLY_JOB, at)
-        # Each attempt may be for a newer tick, so a run that never finishes would always look punctual.
-        self._expect_after(min(at, self._unfinished) if self._at_least_once else at)
+        self._expect_after(self.first_unfinished(at))
+
+    def set_slow_time(self, at: float) -> None:
+        """Pass infinity when the run has ended."""
+        self._report.running({ONLY_JOB: at})
 
     def returned(self, at: float) -> None:
         self._unfinished = math.inf
