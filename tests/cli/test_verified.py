@@ -18,8 +18,8 @@ import pytest
 
 import incumbent
 from incumbent.cli import build_parser, main
-from incumbent.cli.dashboard import command as dashboard
-from incumbent.dashboard.app import OperationRequest
+from incumbent.cli.dashboard.buttons import operate
+from incumbent.dashboard.requests import OperationRequest
 from incumbent.leadership import operations
 from incumbent.leadership.campaign import handover
 from incumbent.net.address import show_address
@@ -261,6 +261,8 @@ BUTTONS = {
     "drain": [
         (given.led, "orders", "nodea", True, "Known names: node-a."),
         (given.cache, "orders", "node-a", True, "keeps its slots"),
+        (given.led, None, "nodea", True, "Known names: node-a."),
+        (given.cache, None, "node-a", True, "don't switch it off"),
     ],
     "undrain": [(given.with_drained_host, "orders", "wbe", False, "Still drained: web.")],
     "handover": [
@@ -268,6 +270,10 @@ BUTTONS = {
         (given.led, "orders", "nodeb", False, "no candidate has that name"),
     ],
     "evict": [(given.led, "orders", "node-a", False, "not stuck")],
+    "release": [
+        (given.with_hung_work, "orders", "node-a", False, "has not released it yet"),
+        (given.led, "orders", "node-b", False, "already over"),
+    ],
 }
 
 
@@ -340,8 +346,9 @@ async def test_a_button_without_effect_claims_no_success(
     client, verb, situation, election, candidate, is_stored, reports
 ):
     async with situation(client):
-        asked = OperationRequest(election, verb, "testing", candidate)
-        ok, text = await dashboard._operate(client.election(election), asked, "ada")
+        token = (await client.engine.roster("orders")).token
+        asked = OperationRequest(election, verb, "testing", candidate, token and str(token))
+        ok, text = await operate(client, asked, "ada")
     assert (ok, reports in text) == (is_stored, True), text
     assert not SUCCESS.search(text), text
 

@@ -430,7 +430,7 @@ def test_the_demo_shows_a_kill_a_pause_and_a_partition(browser, tmp_path):
     with ExitStack() as running:
         url = running.enter_context(served("demo", "--web", "--keep", tmp_path / "demo")).url
         with opened(browser, url) as page:
-            for fault, state, repair in (
+            for fault, shown, repair in (
                 ("Kill", "Killed", "Restart"),
                 ("Pause", "Paused", "Continue"),
                 ("Partition", "Partitioned", "Reconnect"),
@@ -439,7 +439,7 @@ def test_the_demo_shows_a_kill_a_pause_and_a_partition(browser, tmp_path):
                 pose(page)
                 victim = page.locator(".lane:has(.bar.current) .lane-name").inner_text()
                 page.get_by_role("button", name=f"{fault} {victim}").dblclick(delay=150)
-                expect(page.locator(".demo li", has_text=f"Node {victim}")).to_contain_text(state)
+                expect(page.locator(".demo li", has_text=f"Node {victim}")).to_contain_text(shown)
                 expect(fact(page, "Leader")).to_have_text(re.compile(f"^[{'abc'.replace(victim, '')}]$"))
                 expect(page.locator(f'.lane[data-key="={victim}"] .bar.past')).not_to_have_count(0)
                 if fault == "Kill":

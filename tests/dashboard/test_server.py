@@ -135,6 +135,8 @@ def test_credentials(guarded, headers, status):
         (ADA | JSON, PAUSE | {"reason": "x" * 201}, 400),
         (ADA | JSON, PAUSE | {"verb": "evict"}, 400),
         (ADA | JSON, PAUSE | {"verb": "drain"}, 400),
+        (ADA | JSON, PAUSE | {"election": None}, 400),
+        (ADA | JSON, PAUSE | {"verb": "release", "candidate": "a", "token": "x"}, 400),
         (ADA | JSON, PAUSE | {"election": "absent"}, 404),
     ],
 )
@@ -166,7 +168,8 @@ def test_a_proxy_must_pass_on_the_port_in_the_host_header(guarded):
 
 
 def test_a_leader_that_works_is_not_forced_out(cluster, guarded):
-    response = request(guarded, "/api/operations", ADA | JSON, PAUSE | {"verb": "evict", "candidate": "a"})
+    asked = {"verb": "evict", "candidate": "a", "token": str(cluster.election("jobs").leader().token)}
+    response = request(guarded, "/api/operations", ADA | JSON, PAUSE | asked)
     assert (response.status, json.loads(response.text)["ok"]) == (200, False)
     assert cluster.election("jobs").leader().candidate == "a"
 
