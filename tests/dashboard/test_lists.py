@@ -20,7 +20,10 @@ from incumbent.leadership.reports.explanation import describe_end, evict_command
 from incumbent.leadership.reports.scheduled import SCHEDULER_CELL
 from incumbent.leadership.state import history
 from incumbent.leadership.state.member_value import CandidateInfo, member_value
+from incumbent.recipes import Lock
 from incumbent.system.clock import wall_ms
+from tests.cli.situations import hanging, stuck
+from tests.releases.processes import until
 
 WEB_1 = "web-1-11-0123abcd"
 WEB_2 = "web-2-22-0123abcd"
@@ -214,3 +217,29 @@ def test_the_history_has_the_time_for_which_work_blocked_the_others(is_successor
     first, _ = history.as_told(history.with_end(records, 2, "closed", 60_000, now_ms=60_000), 70_000)
     assert (first.ended_ms, first.outlasted, first.released_ms) == (2000, True, 9000)
     assert describe_end(first) == "it was forced out"
+
+
+async def test_work_that_stops_late_by_itself_records_how_long_it_blocked(cluster):
+    election = cluster.election("orders")
+    async with stuck(cluster):
+        stuck_ms = wall_ms()
+
+    async def has_stopped():
+        return (await election.operations.history())[0].released_ms
+
+    await until(has_stopped)
+    record = (await election.operations.history())[0]
+    assert (record.outlasted, record.forced) == (True, False)
+    assert record.ended_ms < stuck_ms <= record.released_ms
+
+
+async def test_a_lock_without_a_history_shows_its_time_held_after_max_hold(cluster):
+    async def is_stuck():
+        return any(row.label == "Stuck" for row in rows(await indexed(cluster), "locks"))
+
+    began_ms = wall_ms()
+    async with hanging(Lock(cluster, "a", holder="web", max_hold=0.1).hold()):
+        await until(is_stuck)
+        (row,) = rows(await indexed(cluster), "locks")
+    assert row.leader == "web"
+    assert began_ms - 1 <= row.since <= wall_ms() - 100
