@@ -42,6 +42,10 @@ def next_run(election, instance="a", role="leader"):
     return f'incumbent_job_next_run_time_seconds{{election="{election}",instance="{instance}",role="{role}"}}'
 
 
+def slow_time(election, instance="a"):
+    return f'incumbent_job_slow_time_seconds{{election="{election}",instance="{instance}"}}'
+
+
 def leads(election, instance="a"):
     return f'incumbent_leads{{election="{election}",instance="{instance}"}}'
 
@@ -113,6 +117,17 @@ CASES = {
         leads("failover"): "1x18 0x1",
         next_run("no-longer-deployed"): "600x9 stale",
         leads("no-longer-deployed"): "1x9 stale",
+        slow_time("bad"): "0x20",
+        next_run("running"): "600x20",
+        slow_time("running"): "3600x20",
+    },
+    "IncumbentJobSlow": {
+        slow_time("bad"): "0x4 600x15",
+        slow_time("bad", "b"): "0x20",
+        slow_time("idle"): "0x20",
+        slow_time("running"): "3600x20",
+        slow_time("frequent"): "60+60x20",
+        slow_time("ended"): "600x15 0x4",
     },
     "IncumbentJobFailing": {
         'incumbent_job_failing{election="bad",instance="a"}': "0x4 1x5 stale",
@@ -123,6 +138,12 @@ CASES = {
         'incumbent_job_runs_total{election="repeated",outcome="succeeded"}': "0x4 1x15",
         'incumbent_job_runs_total{election="rarely",outcome="failed"}': "0+1x20",
         'incumbent_job_runs_total{election="rarely",outcome="succeeded"}': "0+59x20",
+    },
+    "IncumbentKeysNotWorking": {
+        'incumbent_share_listed_keys{election="bad"}': "3x20",
+        'incumbent_share_keys{election="bad",state="owned"}': "3x9 2x10",
+        'incumbent_share_listed_keys{election="moving"}': "3x20",
+        'incumbent_share_keys{election="moving",state="owned"}': "3x18 2x1",
     },
     "IncumbentVoterWithoutLeader": {
         'incumbent_voter_has_leader{instance="bad"}': "1x10 0x10",
@@ -212,6 +233,30 @@ def test_a_job_is_overdue_although_its_leader_is_missing_from_scrapes(tmp_path, 
     leader = {leads("e"): 1, next_run("e"): 300}
     scrapes = [follower if minute in gap else follower | leader for minute in range(20)]
     assert "IncumbentJobOverdue" in fired_alerts(FILES / "alerts.yml", scrapes, 60, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("is_scraped", "expected"),
+    [
+        pytest.param(lambda minute: True, {"IncumbentJobSlow"}, id="always"),
+        pytest.param(lambda minute: minute % 2 == 0, {"IncumbentJobSlow"}, id="every other time"),
+        pytest.param(lambda minute: minute < 3, {"IncumbentJobOverdue"}, id="no longer"),
+    ],
+)
+def test_a_run_that_hangs_fires_one_alert_whether_or_not_its_leader_is_scraped(
+    tmp_path, is_scraped, expected
+):
+    follower = {leads("e", "b"): 0}
+    leader = {leads("e"): 1, next_run("e"): 300, slow_time("e"): 360}
+    scrapes = [follower | leader if is_scraped(minute) else follower for minute in range(20)]
+    assert fired_alerts(FILES / "alerts.yml", scrapes, 60, tmp_path) - {"IncumbentNoLeader"} == expected
+
+
+def test_a_run_that_outlasts_its_interval_but_ends_in_time_fires_nothing(tmp_path):
+    running = {leads("e"): 1, next_run("e"): 60, slow_time("e"): 600}
+    ended = {leads("e"): 1, next_run("e"): 3600, slow_time("e"): 0}
+    scrapes = [running if now <= 600 else ended for now in range(0, 1200, 15)]
+    assert fired_alerts(FILES / "alerts.yml", scrapes, 15, tmp_path) == set()
 
 
 @pytest.mark.parametrize(
