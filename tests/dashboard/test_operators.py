@@ -42,11 +42,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(300)]
 A_MINUTE_MS = 120_000  # how long to wait for what takes a minute
 
 
-async def fill(url, count):
+async def fill(url, count, ttl):
     """Half of the names are elections, and half are locks. They all sort before the interesting ones."""
     engine = await registry.connect(url)
     try:
-        session = await engine.open_session(3600, token_hex(16))
+        session = await engine.open_session(ttl, token_hex(16))
         for number in range(count):
             name = f"account-{number:04}" if number % 2 else f"lock/cart-{number:04}"
             info = CandidateInfo(since_ms=wall_ms() - 1000 * number)
@@ -57,7 +57,7 @@ async def fill(url, count):
 
 
 class Site:
-    def __init__(self, stack, directory, names):
+    def __init__(self, stack, directory, names, ttl):
         self._stack = stack
         self.server = stack.enter_context(redis(directory, persistent=False))
         self.url = f"{self.server.url()}?accept=advisory"
@@ -65,7 +65,7 @@ class Site:
         self._users.write_text("{username}:{password}\n".format(**LOGIN))
         self.client = stack.enter_context(incumbent.Client(self.url))
         with ThreadPoolExecutor(1) as thread:  # Playwright has this thread's event loop
-            thread.submit(asyncio.run, fill(self.url, names)).result()
+            thread.submit(asyncio.run, fill(self.url, names, ttl)).result()
 
     def serve(self):
         options = ("--allow-changes", "--credentials-file", self._users)
@@ -90,9 +90,9 @@ class Site:
 
 
 @contextmanager
-def new_site(directory, names=200):
+def new_site(directory, names=200, ttl=3600):
     with ExitStack() as stack:
-        yield Site(stack, directory, names)
+        yield Site(stack, directory, names, ttl)
 
 
 @pytest.fixture(scope="module")
@@ -341,7 +341,15 @@ def test_the_leader_of_a_paused_election_is_not_drained_because_of_the_pause(bro
         expect(page.locator("dialog")).not_to_contain_text("--wait")
 
 
-def test_the_wait_after_a_loss_of_data_is_explained(browser, site):
+@pytest.fixture
+def site_with_short_leases(tmp_path):
+    """The engine's wait lasts as long as the longest lease."""
+    with new_site(tmp_path, ttl=30) as made:
+        yield made.serve()
+
+
+def test_the_wait_after_a_loss_of_data_is_explained(browser, site_with_short_leases):
+    site = site_with_short_leases
     for host in ("web-1", "web-2"):
         site.start(host, "leads", "billing", joins="billing")
     with opened(browser, site.page) as page:
@@ -372,7 +380,7 @@ def test_each_worker_has_a_lane_and_the_newest_failover_is_readable(browser, sit
         dying.kill()
         expect(fact(page, "Leader")).to_contain_text(f"-{successor.pid}-")
         expect(page.locator(".last-change")).to_contain_text(re.compile(rf"-{dying.pid}-.*process died"))
-        expect(page.locator(".newest")).to_have_text(["process died", re.compile(r"0\N{EN DASH}.*s")])
+        expect(page.locator(".newest")).to_have_text(["process died", re.compile("0\N{EN DASH}.*s")])
         with frozen(page):
             for pid, lane in zip((dying.pid, successor.pid), page.locator(".lane").all(), strict=False):
                 assert_inside(lane.get_by_text(f"-{pid}", exact=True), lane.locator(".lane-name"))

@@ -171,6 +171,26 @@ async def test_the_end_of_a_first_run_is_shown_before_the_next_listing(engine, m
         running.cancel()
 
 
+async def test_a_new_cell_is_shown_although_the_sweep_overtakes_the_read_that_finds_it(engine, monkeypatch):
+    class SlowControl(Announcing):
+        async def read_cell(self, group, name):
+            cell = await super().read_cell(group, name)
+            if name == CONTROL_CELL and cell.value and not overtaken:
+                overtaken.append(self.calls)
+                await until(lambda: self.calls > overtaken[0] + 10)
+            return cell
+
+    monkeypatch.setattr(readers, "ANNOUNCED_LIST_S", 600)
+    await stand(engine, "jobs", "one")
+    watched = SlowControl(engine)
+    overtaken = []
+    async with reading(watched) as reader, incumbent.connect(engine=engine, guardian=False) as cluster:
+        await asyncio.sleep(0.1)  # the listing that follows the start of the watch
+        await cluster.election("jobs").operations.pause()
+        watched.news.put_nowait("jobs")
+        await until(lambda: reader.index.election("jobs")["paused"])
+
+
 async def test_a_leader_that_recorded_no_end_is_not_shown_as_leading(engine):
     claimed = await stand(engine, "jobs", "one")
     record = history.encode((history.Record(claimed.token, "one", 1000),))

@@ -30,7 +30,7 @@ COLUMNS: Final[Mapping[str, Callable[[Any], Any]]] = {
     "name": lambda row: row.name,
     "state": lambda row: (STATES.index(row.state), row.label),
     "leader": lambda row: row.leader,
-    "for": lambda row: _age(row.since),
+    "for": lambda row: _age(row.running_since or row.since),
     "candidates": lambda row: row.candidates,
     "held": lambda row: _age(row.since) if row.held else None,
     "slots": lambda row: row.held,

@@ -274,7 +274,8 @@ class SharedReader:
         assert self.cluster is not None
         context = context_of(self.cluster)
         name, began_s = group.name, monotonic()
-        before = self._tracked[name].observations if name in self._tracked else None
+        known = self._tracked.get(name)
+        before = None if known is None else known.observations
         if before is None and self._health.state != "live":
             before = Observations(arrival_ms=self._connected_ms)
         try:
@@ -290,7 +291,10 @@ class SharedReader:
         except IncumbentError as error:
             page = unreadable_page(name, group.cells, in_words(error))
         self._answered()
-        if name in self._tracked and self._tracked[name].read_s > began_s:
+        other = self._tracked.get(name)
+        if other is not None and other is not known and page is not None and other.cells != page.cells:
+            self.refresh(name)  # of two reads that overlap, only one may have looked for a new cell
+        if other is not None and other.read_s > began_s:
             return  # a later read has overtaken this one
         if page is None:
             self._tracked[name] = _Tracked(group.cells, began_s)

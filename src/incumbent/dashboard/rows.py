@@ -62,6 +62,7 @@ class OverviewRow(msgspec.Struct, frozen=True, gc=False):
     remedy: str = ""
     code: str | None = None  # the StatementCode of the reason
     command: str = ""  # the part of the remedy to copy, if it contains users' names
+    running_since: int | None = None  # of its oldest run that is going
     waiters: int = 0  # this and the following fields are for locks and semaphores
     waited_since: int | None = None  # when the dashboard first saw the longest waiter
     held: int = 0
@@ -88,6 +89,8 @@ def election_row(summary: ElectionSummary, why: Sequence[Statement], system: Sys
     row = OverviewRow(
         summary.name, summary.kind, "idle", "Idle", summary.leader, summary.since_ms, len(summary.candidates)
     )
+    began = [job.began_ms for job in summary.jobs if job.outcome == RunOutcome.RUNNING and job.began_ms]
+    row = replace(row, running_since=min(began, default=None))
     problem = summary.problem
     if system.blocked or (system.degraded and problem is None):
         code = StatementCode.BLOCKED if system.blocked else StatementCode.DEGRADED
@@ -114,7 +117,7 @@ def election_row(summary: ElectionSummary, why: Sequence[Statement], system: Sys
 def _problem_label(summary: ElectionSummary, problem: Statement) -> str:
     outcomes = {job.outcome for job in summary.jobs if job.error}
     if problem.code is StatementCode.FAILED and outcomes == {RunOutcome.RUNNING}:
-        return "Running"
+        return LABELS[StatementCode.SLOW] if any(job.slow for job in summary.jobs) else "Running"
     return LABELS.get(problem.code) or VACANT_LABELS.get(summary.kind, "No leader")
 
 
@@ -180,12 +183,12 @@ def _job_row(election: str, job: ScheduledJob) -> JobRow:
 def _judged(job: ScheduledJob) -> tuple[str, str, str]:
     """Return the state, its label and the reason. Only a run that has returned is healthy."""
     told = f"The last run {describe_run(job)}."
+    if job.slow:
+        return "problem" if job.error else "warning", LABELS[StatementCode.SLOW], told
     if job.error:
         return "problem", OUTCOME_LABELS.get(job.outcome, "Failed"), told
     if job.overdue:
         return "problem", LABELS[StatementCode.OVERDUE], "The next run should have started by now."
-    if job.slow:
-        return "warning", LABELS[StatementCode.SLOW], told
     if job.outcome == RunOutcome.RUNNING:
         return "running", "Running", ""
     if job.outcome == RunOutcome.SUCCEEDED:

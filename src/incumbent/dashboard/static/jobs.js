@@ -12,9 +12,9 @@ function nextRun(job, now) {
 export const JOB_COLUMNS = [
   STATE,
   { sort: "running", title: "Running for", width: "6.5rem", numeric: true, cell: (job, now) => since(job.running_since, now) },
-  { sort: "last", title: "Last run", width: "7.5rem", numeric: true, cell: (job, now) => job.last_run != null && moment(job.last_run, now) },
+  { sort: "last", title: "Last run", width: "7rem", numeric: true, cell: (job, now) => job.last_run != null && moment(job.last_run, now) },
   { sort: "took", title: "Last run took", width: "6.5rem", numeric: true, cell: (job) => job.took != null && duration(job.took) },
-  { sort: "next", title: "Next run", width: "7.5rem", cell: nextRun },
+  { sort: "next", title: "Next run", width: "7rem", cell: nextRun },
   { sort: "host", title: "Host", width: "minmax(0, 2fr)", cell: (job) => job.host != null && named(job.host) },
 ];
 
@@ -27,7 +27,7 @@ const LIST = {
   noun: "jobs",
   hint: "Search jobs and hosts",
   states: ["problem", "warning", "running", "ok", "idle"],
-  columns: [{ ...NAME, cell: name }, ...JOB_COLUMNS],
+  columns: [{ ...NAME, width: "minmax(0, 2fr)", cell: name }, ...JOB_COLUMNS],
 };
 
 export const jobs = (data, query, now) => list(LIST, data, query, now);

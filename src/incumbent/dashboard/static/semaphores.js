@@ -8,7 +8,7 @@ export const usage = (one) => (one.waiters ? `${slots(one)}, ${one.waiters} wait
 const LIST = {
   title: "Semaphores",
   noun: "semaphores",
-  hint: "Search semaphores, holders and waiters",
+  hint: "Search semaphores and their users",
   columns: [
     NAME,
     STATE,

@@ -198,6 +198,7 @@ export function termTable(history, title = "Terms") {
   if (!history.terms.length) return null;
   const words = wordsOf(history);
   const blocked = (term, until) => until != null && h("small.muted", null, `Its work blocked the others for ${duration(until - term.ended)}.`);
+  const mark = (term) => (history.stuck && term === history.terms.at(-1) ? [pill("problem", "Still running"), " "] : h(`i.end.${term.end}`));
   const row = (term, index) => [
     `${term.token}/${term.began}`,
     named(term.candidate),
@@ -207,7 +208,7 @@ export function termTable(history, title = "Terms") {
     gapBefore(term) ? range(...gapBefore(term)) : h("span.muted", null, "–"),
     [
       term.leads && (history.silent ? pill("warning", "Not renewing") : pill("ok", words.leading)),
-      !term.leads && [h(`i.end.${term.end}`), named(capital(term.description ?? reasonOf(term)))],
+      !term.leads && [mark(term), named(capital(term.description ?? reasonOf(term)))],
       blocked(term, blockedUntil(history, index)),
       term.restarts > 0 && h("small.muted.name", null,
         `${plural(term.restarts, "restart")} after a failure (${term.restart_error})`),
