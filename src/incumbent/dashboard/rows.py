@@ -1,12 +1,11 @@
 """PURE. The rows of the lists: the state of an election, a lock or a job, and the words for it."""
 
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-from incumbent.dashboard.systems import SystemView
 from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_run, evict_command
 from incumbent.leadership.reports.scheduled import RunOutcome, ScheduledJob
 from incumbent.leadership.reports.summary import LOCKS, ElectionKind, ElectionSummary, is_semaphore_queue
@@ -48,6 +47,13 @@ WAITING_REASON: Final = "The engine may have lost leases, so no term starts unti
 """Unlike the statement, it has no countdown, which would be out of date between two reads."""
 _WARNINGS: Final = (StatementCode.STOPPING, StatementCode.SLOW)
 _ABOUT_ONE_JOB: Final = (StatementCode.FAILED, StatementCode.OVERDUE, StatementCode.SLOW)
+
+
+class SystemView(NamedTuple):
+    data: dict[str, Any]
+    blocked: str = ""
+    degraded: str = ""  # one more failure would block writes
+    behind: str = ""  # a replica is down or out of sync
 
 
 class OverviewRow(msgspec.Struct, frozen=True, gc=False):

@@ -2,8 +2,8 @@
 
 from collections import Counter
 from dataclasses import asdict
-from typing import Any, NamedTuple
 
+from incumbent.dashboard.rows import SystemView
 from incumbent.engines.api import Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.context import ClientContext
@@ -16,13 +16,6 @@ from incumbent.recipes.cache_ring.slots import decode_slots
 from incumbent.recipes.partitions.admin import read_overview
 from incumbent.recipes.standby.lag import read_lag
 from incumbent.recipes.standby.status import read_standby_status
-
-
-class SystemView(NamedTuple):
-    data: dict[str, Any]
-    blocked: str = ""
-    degraded: str = ""  # one more failure would block writes
-    behind: str = ""  # a replica is down or out of sync
 
 
 async def read_system(

@@ -104,12 +104,12 @@ def test_a_restarted_commands_exit_code_outlives_its_term(tmp_path, code):
 @pytest.mark.parametrize("how", ["killed", "evicted"])
 def test_a_hung_term_keeps_its_end(how):
     records = with_end(with_start((), 1, "a", 0), 1, "resigned", 1000, is_running=True)
-    assert as_told(records, 2000) == (Record(1, "a", 0, 1000, "resigned"),)
+    assert as_told(records, 2000) == (Record(1, "a", 0, 1000, "resigned", outlasted=True),)
     assert with_end(records, 1, "resigned", 1000, is_running=True) == records, "a write may be repeated"
     if how == "evicted":
         records = with_end(records, 1, "evicted", 59_990)
     old, new = as_told(with_start(records, 2, "b", 60_000), 10**6)
-    assert (old, new.gap_ms) == (Record(1, "a", 0, 1000, "resigned"), 59_000)
+    assert (old, new.gap_ms) == (Record(1, "a", 0, 1000, "resigned", outlasted=True), 59_000)
 
 
 async def test_drain_works_although_the_history_is_unreadable(tmp_path):

@@ -222,6 +222,20 @@ PROGRAMS: Final[tuple[Mutant, ...]] = (
         (suite("tests/cli/test_host_drain.py::test_a_name_that_appears_during_the_wait_is_drained_too"),),
     ),
     Mutant(
+        "the dashboard forces out a holder that was never asked",
+        "cli/dashboard/buttons.py",
+        "if force and not may_force(",
+        "if False and not may_force(",
+        (suite("tests/dashboard/test_lists.py::test_a_button_ends_only_the_term_that_the_page_showed"),),
+    ),
+    Mutant(
+        "evict with a token removes other candidates of that name",
+        "leadership/operations.py",
+        "        if token is not None:\n",
+        "        if False:\n",
+        (suite("tests/dashboard/test_lists.py::test_a_button_ends_only_the_term_that_the_page_showed"),),
+    ),
+    Mutant(
         "exit code: a change under a short name succeeds",
         "cli/elections/command.py",
         "    if meant.names:\n",
