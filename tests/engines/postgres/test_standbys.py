@@ -168,6 +168,8 @@ async def test_after_a_promotion_no_term_starts_until_a_bump_or_the_longest_leas
         server.ask("CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA incumbent TO app", name=STANDBY)
         server.ask("GRANT ALL ON ALL TABLES IN SCHEMA incumbent TO app", name=STANDBY)
         url = server.url(STANDBY).replace("postgres@", "app@")
+        async with opened(url) as observer:  # before any candidate has recorded the promotion
+            assert 500 < (await observer.roster("any")).wait_s <= 600
         for group in ("first client", "later client"):
             async with opened(url) as engine:
                 with pytest.raises(IncarnationChanged, match="No term starts for 600 s"):

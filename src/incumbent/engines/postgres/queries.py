@@ -83,17 +83,19 @@ class Replication:
     setting: str  # synchronous_standby_names
     promoted_ns_ago: int | None  # by the server's wall clock; None if there is no record in this incarnation
     longest_ns: int  # of the sessions at that time
+    is_unused: bool = False  # the server was promoted, and no client has tried to lead there yet
 
 
 def replication() -> PostgresQuery[Replication]:
     def read(reply: PostgresReply) -> Replication:
-        setting, age_ns, longest_ns = reply.found
+        setting, age_ns, longest_ns, is_unused = reply.found
         return Replication(
             reply.head.incarnation,
             reply.head.timeline,
             (setting or b"").decode(),
             None if age_ns is None else int(age_ns),
             _number(longest_ns),
+            is_unused == b"t",
         )
 
     return PostgresQuery("replication", (), read, writes=False)

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from incumbent.durations import DEFAULT_TTL_S
 from incumbent.engines.api import Guarantees
 from incumbent.engines.known_wait import known_wait
 from incumbent.engines.postgres import queries
@@ -50,6 +51,12 @@ def needs_every_standby(setting: str, connected: Sequence[str]) -> bool:
     names = {(quoted.replace('""', '"') or plain).lower() for quoted, plain in _NAME.findall(listed)}
     matching = sum(max(1, [each.lower() for each in connected].count(name)) for name in names)
     return "*" not in names and 0 < matching <= needed
+
+
+def _left_ns(found: queries.Replication) -> int:
+    if found.is_unused:  # the wait only begins with the first candidate, whose own TTL counts too
+        return max(found.longest_ns, round(DEFAULT_TTL_S * 1e9))
+    return 0 if found.promoted_ns_ago is None else found.longest_ns - max(0, found.promoted_ns_ago)
 
 
 class Standbys:
@@ -131,10 +138,8 @@ class Standbys:
             end_ns = 0 if since_ns is None else since_ns + max(self._own_ns, self._others_ns)
             return max(0, end_ns - now_ns) / 1e9
         if now_ns >= self._observe_at_ns:
+            self._observed_end_ns = now_ns + _left_ns(await ask(queries.replication()))
             self._observe_at_ns = now_ns + OBSERVE_NS
-            found: queries.Replication = await ask(queries.replication())
-            age_ns = found.promoted_ns_ago
-            self._observed_end_ns = 0 if age_ns is None else now_ns - max(0, age_ns) + found.longest_ns
         return max(0, self._observed_end_ns - now_ns) / 1e9
 
     def _declare(self, declared: Guarantees) -> None:
