@@ -76,7 +76,8 @@ groups:
     rules:
       # A run is overdue a minute after it was due, as in `incumbent list`. The first part is what the leader expects,
       # and its range bridges a failover. The second is for an election without a leader, or whose leader no longer
-      # responds to scrapes. It uses what former leaders last knew. A job that is running is left to the next rule.
+      # responds to scrapes. It uses what former leaders last knew. A job that is running is left to the next rule,
+      # unless it shares the label "(other)" with jobs that may be overdue.
       - alert: IncumbentJobOverdue
         expr: >-
           time() - (
@@ -86,7 +87,7 @@ groups:
               and on (election) sum by (election) (incumbent_leads) == 0
             )
           ) > 60
-          unless on (election, job_id) max_over_time(incumbent_job_slow_time_seconds[2m]) > 0
+          unless on (election, job_id) max_over_time(incumbent_job_slow_time_seconds{job_id!="(other)"}[2m]) > 0
         for: 2m
         labels:
           severity: critical

@@ -50,7 +50,7 @@ async def drain(*words, host="web", wait=30, code=0):
     result = json.loads(await command("drain", "--all", host, "--wait", wait, "--json", *words, code=code))
     assert result["ok"] is result["stopped"] is (code == 0)
     assert any("names that are created later" in line for line in result["lines"])
-    assert ("no work under that name is running" in result["lines"][0]) is (code == 0)
+    assert ("and leads nothing" in result["lines"][0]) is (code == 0)
     return result
 
 

@@ -13,11 +13,13 @@ from incumbent.dashboard.index import ElectionIndex
 from incumbent.dashboard.lists import COLUMNS_BY_VIEW, ViewQuery
 from incumbent.dashboard.requests import OperationRequest
 from incumbent.engines.api import CellWrite
+from incumbent.errors import EngineUnavailable
 from incumbent.leadership import operations
 from incumbent.leadership.connect import context_of
 from incumbent.leadership.pruning import SLOTS_CELL
 from incumbent.leadership.reports.explanation import describe_end, evict_command
 from incumbent.leadership.reports.scheduled import SCHEDULER_CELL
+from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.leadership.state import history
 from incumbent.leadership.state.member_value import CandidateInfo, member_value
 from incumbent.recipes import Lock
@@ -147,6 +149,33 @@ async def test_each_job_of_a_scheduler_has_its_own_row(cluster):
     ]
     assert [row.job for row in rows(index, "jobs", search="HUNG")] == ["hung"]
     assert [row.name for row in rows(index, "overview", search="hung")] == ["scheduler"]
+
+
+@pytest.mark.parametrize(("error", "label"), [("unknown", "End unknown"), ("cancelled", "Interrupted")])
+async def test_the_overview_does_not_call_every_problem_of_a_job_a_failure(cluster, error, label):
+    now = wall_ms() / 1000
+    ticks = {"last": {"a": now}, "next": [now + 3600], "errors": {"a": error}}
+    await store(cluster, "scheduler", SCHEDULER_CELL, json.dumps(ticks).encode())
+    await stand(cluster, "scheduler", WEB_1)
+    index = await indexed(cluster)
+    assert [row.label for view in ("overview", "jobs") for row in rows(index, view)] == [label, label]
+
+
+async def test_asking_during_an_outage_does_not_claim_that_the_lock_is_still_held(cluster, monkeypatch):
+    async def evict_and_fail(*_, **__):
+        monkeypatch.setattr(cluster.engine, "roster", unavailable)
+        return Outcome(code=ResultCode.NOT_YET)
+
+    async def unavailable(_):
+        raise EngineUnavailable("the server is down")
+
+    holder = await stand(cluster, "lock/a", "web")
+    monkeypatch.setattr(operations.Operations, "evict", evict_and_fail)
+    monkeypatch.setattr(context_of(cluster), "outage_s", 0.05)
+    with pytest.raises(EngineUnavailable):
+        await operate(
+            cluster, OperationRequest("lock/a", "release", "testing", "web", str(holder.token)), "ada"
+        )
 
 
 async def test_a_host_is_only_drained_once_nothing_can_run_there(cluster):

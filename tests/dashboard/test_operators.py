@@ -67,8 +67,8 @@ class Site:
         with ThreadPoolExecutor(1) as thread:  # Playwright has this thread's event loop
             thread.submit(asyncio.run, fill(self.url, names, ttl)).result()
 
-    def serve(self):
-        options = ("--allow-changes", "--credentials-file", self._users)
+    def serve(self, *options):
+        options += ("--allow-changes", "--credentials-file", self._users)
         self.page = self._stack.enter_context(served("dashboard", self.url, *options)).url
         return self
 
@@ -327,6 +327,18 @@ def test_a_host_is_taken_out_of_everything(browser, site):
         expect(fact(page, "Drained in")).to_have_text("0 of 105")
 
 
+def test_a_dashboard_with_a_prefix_does_not_call_a_host_free(browser, tmp_path):
+    with new_site(tmp_path) as site:
+        for name in ("billing", "outbox"):
+            site.start("web-1", "leads", name, joins=name)
+        site.command("drain", "--all", "web-1", "--prefix", "bill", "--wait", "30")
+        with opened(browser, f"{site.serve('--prefix', 'bill').page}#/host?name=web-1") as page:
+            expect(notice(page)).to_contain_text(
+                "starts with bill, but this dashboard doesn't show other names"
+            )
+            expect(page.locator("#view .ok")).to_have_count(0)
+
+
 def test_the_leader_of_a_paused_election_is_not_drained_because_of_the_pause(browser, site):
     site.start("web-1", "leads", "billing", joins="billing")
     with opened(browser, site.page) as page:
@@ -339,6 +351,8 @@ def test_the_leader_of_a_paused_election_is_not_drained_because_of_the_pause(bro
         page.keyboard.press("Enter")
         expect(page.locator("#dialog-result")).to_contain_text("because the election is paused")
         expect(page.locator("dialog")).not_to_contain_text("--wait")
+        page.go_back()
+        expect(page.locator("dialog")).to_be_hidden()
 
 
 @pytest.fixture

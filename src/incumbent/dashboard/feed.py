@@ -122,6 +122,7 @@ class EventFeed:
             "as_of": reader.as_of_ms,
             "waits_until": reader.waits_until_ms,
             "engine": self.sources.engine,
+            "prefix": reader.prefix,
             "announced": reader.announced,
             "sweep_ms": round(reader.sweep_s * 1000),
             "operations": self._allows_operations,

@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_run, evict_command
+from incumbent.leadership.reports.host_roles import has_running_jobs
 from incumbent.leadership.reports.scheduled import RunOutcome, ScheduledJob
 from incumbent.leadership.reports.summary import LOCKS, ElectionKind, ElectionSummary, is_semaphore_queue
 
@@ -113,6 +114,8 @@ def election_row(summary: ElectionSummary, why: Sequence[Statement], system: Sys
         return replace(row, state="warning", label="Out of sync", reason=sentence(system.behind))
     if any(job.outcome == RunOutcome.RUNNING for job in summary.jobs):
         return replace(row, state="running", label="Running")
+    if summary.candidates and has_running_jobs(summary.name):
+        return replace(row, state="running", label="Running")
     if not summary.candidates:
         return replace(row, label="Free") if summary.kind in LOCKS else row
     if summary.kind in LOCKS:
@@ -121,9 +124,9 @@ def election_row(summary: ElectionSummary, why: Sequence[Statement], system: Sys
 
 
 def _problem_label(summary: ElectionSummary, problem: Statement) -> str:
-    outcomes = {job.outcome for job in summary.jobs if job.error}
-    if problem.code is StatementCode.FAILED and outcomes == {RunOutcome.RUNNING}:
-        return LABELS[StatementCode.SLOW] if any(job.slow for job in summary.jobs) else "Running"
+    labels = {_judged(job)[1] for job in summary.jobs if job.error}
+    if problem.code is StatementCode.FAILED and len(labels) == 1:
+        return labels.pop()
     return LABELS.get(problem.code) or VACANT_LABELS.get(summary.kind, "No leader")
 
 

@@ -57,10 +57,18 @@ async def _end_term(election: Election, name: str, token: str | None, *, force: 
         return False, HAS_LEFT
     if force and not may_force(state.queue[0], state.control):
         return False, "This candidate is not stuck, so it was not removed."
+    if state.roster.token is None and state.queue[0].info is not None:
+        return (
+            False,
+            "It has no token, so it can't be told apart from waiters of that name. Nothing was changed.",
+        )
     outcome = await election.operations.evict(name, force=force, token=state.roster.token)
     if outcome.code is ResultCode.NO_CANDIDATE:
         return False, HAS_LEFT
     if outcome.code is ResultCode.NOT_YET:
+        # The wait also ends like this in an outage. This read then raises, and the page reports an unknown outcome.
+        if not (await election_context(election).read_election(election.name)).has(state.queue[0]):
+            return True, DONE
         return (
             False,
             f"{name} was asked, but has not released it yet. End its process, or close this and force it out.",

@@ -157,7 +157,8 @@ async def drain_host(cluster: Cluster, host: str, *, prefix: str, timeout_s: flo
     else:
         stop_code = ResultCode.DONE
     is_stopped = stop_code is ResultCode.DONE
-    result = "and no work under that name is running" if is_stopped else "but don't switch it off yet"
+    scope = f" in names that start with {prefix}" if prefix else ""
+    result = f"and leads nothing{scope}" if is_stopped else "but don't switch it off yet"
     lines = [
         f"{host} is drained in {_count(progress)}, {result}.",
         *([doubt] if doubt else []),
@@ -282,5 +283,5 @@ def _not_covered(prefix: str) -> str:
     outside = f"names that don't start with {prefix}, " if prefix else ""
     return (
         f"The drain doesn't cover {outside}names that are created later or hidden from these credentials, "
-        "candidates that set another name, locks, semaphores, memberships, partitions, standbys, rings or caches."
+        "candidates that set another name, work that was forced out, locks, semaphores, memberships, partitions, standbys, rings or caches."
     )

@@ -136,7 +136,7 @@ function draw() {
     shown.view in PAGES && backLink(),
     (LISTS[shown.view] ?? PAGES[shown.view])(shown.data, shown.query, now, { ...status, state: live ? "live" : "old" }),
     live && !ownSource && h("p.footnote", { "data-key": "footnote" },
-      `${pace} read every ${age(status.sweep_ms)}.`, !status.operations && " This dashboard is read-only."));
+      `${pace} read every ${age(status.sweep_ms)}.`, status.prefix && named(` Only names that start with ${status.prefix} are shown.`), !status.operations && " This dashboard is read-only."));
   document.title = `${live ? "" : `(${label}) `}${document.querySelector("h1").textContent} · incumbent`;
 }
 
@@ -180,6 +180,7 @@ document.addEventListener("keydown", (event) => {
 });
 document.addEventListener("visibilitychange", listen);
 addEventListener("hashchange", () => {
+  element("dialog").close();
   navigate();
   if (element("search")) element("search").value = route.query.get("q") ?? "";
 });

@@ -31,9 +31,10 @@ function verdictOf({ row, similar }, status) {
   const tone = row.drained ? "warning" : "idle";
   if (row.leads) return [tone, `may still be working in ${plural(row.leads, "name")}, so don't switch it off.`];
   if (status.state !== "live" || status.waits_until != null) return ["warning", "may be working, because the engine can't show that now."];
-  if (row.uncovered) return [tone, "still uses locks or data systems, so don't switch it off."];
+  if (row.uncovered) return [tone, "still uses locks or data systems, or runs a former leader's job, so don't switch it off."];
   if (similar.length) return [tone, `may be the host of these working candidates, which need their own drain: ${similar.join(", ")}.`];
   if (!row.drained || row.drained < row.total) return [tone, "leads nothing now, but can at any time, because it isn't drained everywhere."];
+  if (status.prefix) return [tone, `leads nothing whose name starts with ${status.prefix}, but this dashboard doesn't show other names, where it may be working.`];
   return ["ok", "leads nothing, and is drained in all elections, schedules and shares."];
 }
 

@@ -3,7 +3,7 @@ import { h, named, prose, update } from "./dom.js";
 import { focusTrail, restoreFocus } from "./focus.js";
 
 export const NOT_COVERED = "A drain doesn't cover names that are created later or that this dashboard doesn't show, "
-  + "candidates that set another name, locks, semaphores, memberships, partitions, standbys, rings or caches.";
+  + "candidates that set another name, work that was forced out, locks, semaphores, memberships, partitions, standbys, rings or caches.";
 const OVERLAP = "Only fencing tokens keep their writes apart. It is safer to kill the stuck process.";
 const ELSEWHERE = "To switch the host off, drain it everywhere from its page under Hosts.";
 
@@ -32,10 +32,10 @@ const ACTIONS = {
     "This removes its drains from all elections, schedules and shares, including those that were set one by one. "
     + "Leadership doesn't return to it by itself."]],
   release: ["release", "Ask to release", ({ election, candidate }) => [`Ask ${candidate} to release ${election}`,
-    "This ends only the current hold. Its work is told to stop, so it may stay incomplete. The next waiter starts once it has stopped. "
+    "This ends only the current hold. Its work is told to stop, so it may stay incomplete. The lock is free once it has stopped. "
     + "The process can acquire the lock again."]],
   evictHolder: ["evict", "Force out", ({ election, candidate }) => [`Force ${candidate} out of ${election}`,
-    `This ends only the current hold. The next waiter starts while the stuck work may still be running, so there can be two holders. ${OVERLAP}`]],
+    `This ends only the current hold. The lock becomes free while the stuck work may still be running, so there can be two holders. ${OVERLAP}`]],
   evict: ["evict", "Force out", ({ election, candidate }) => [`Force ${candidate} out of ${election}`,
     `This ends only the current term. The next candidate starts while the stuck work may still be running, so both may work at the same time. ${OVERLAP}`]],
 };

@@ -97,7 +97,7 @@ export function timeline(history, span) {
       h(`div.bar.${state}${earliest < latest ? ".bounded" : ""}`, attributes, h("span", null, length)),
       term.restarted > start && h("i.end.failed", { style: `left:${x(term.restarted)}%` }),
       until != null && h("div.bar.stuck", picture(`The work of ${term.candidate} continued for ${duration(until - latest)}`, latest, until),
-        h("span", null, "still running")),
+        term !== newestEnded && h("span", null, "still running")),
       !term.leads && !isStuck && h(`i.end.${term.end}`, { style: `left:${x(term.end === "forced" ? noted : latest)}%` }),
       term === newestEnded && newestNote(ending, noted, noted, isStuck ? ".error" : tone),
       !term.leads && term !== newestEnded && note(ending, noted, all[index + 1]?.began ?? end, tone),
