@@ -13,8 +13,8 @@ import pytest
 
 import incumbent
 from tests.contrib.differential import until
+from tests.dashboard.pages import accessibility_faults, expect, notice, opened, section, show
 from tests.dashboard.processes import served
-from tests.dashboard.test_browser import accessibility_faults, expect, opened, section, show
 from tests.incidents.alerts import RULES
 from tests.net.ports import free_addresses
 from tests.servers import browser as browsers
@@ -128,7 +128,10 @@ def test_the_dashboard_and_prometheus_report_each_run_that_did_not_succeed_and_n
                 show(page, site.url, f"schedule/{name}")
                 jobs = page.locator(section("Scheduled work"))
                 expect(jobs.locator(".pill")).to_have_text([label])
-                expect(jobs).to_contain_text(re.compile(text))
+                if outcome == "succeeded":
+                    expect(jobs.locator('[data-label="Last run took"]')).to_have_text(re.compile(r"\d m?s"))
+                else:
+                    expect(notice(page)).to_contain_text(re.compile(text))
                 expect(page.locator("#view .title .pill.ok")).to_have_count(int(outcome == "succeeded"))
                 expect(jobs.locator(".pill.ok")).to_have_count(int(outcome == "succeeded"))
             assert accessibility_faults(page) == []
