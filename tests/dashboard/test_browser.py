@@ -331,7 +331,17 @@ def test_a_warning_about_a_change_stays_on_the_screen(browser, own):
         page.get_by_label("Reason").fill("testing")
         page.keyboard.press("Enter")
         expect(page.locator("#dialog-result")).to_contain_text("unused has no candidates")
+        expect(page.locator("#dialog-result code")).to_have_text("incumbent resume")
         expect(page.locator("dialog")).to_be_visible()
+        expect(page.locator("dialog")).not_to_contain_text("`")
+
+
+def test_a_voters_state_is_shown_in_words(browser, site):
+    """A real voter is only a pre-candidate for moments."""
+    drawn = """async (data) => (await import("./static/voters.js")).voters(data).at(-1).querySelector(".pill").textContent"""
+    with opened(browser, site) as page:
+        voter = {"name": "a", "state": "pre_candidate"}
+        assert page.evaluate(drawn, {"nodes": [voter], "findings": []}) == "Pre-candidate"
 
 
 def test_a_crash_loop_is_a_problem(browser, own):
