@@ -20,7 +20,7 @@ from incumbent.dashboard.systems import read_system
 from incumbent.dashboard.terms import term_of
 from incumbent.engines.api import Cell, Roster
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.pruning import SLOTS_CELL, SLOTS_DIGITS_MAX
+from incumbent.leadership.pruning import SLOTS_CELL, slot_count
 from incumbent.leadership.reports.explanation import StatementCode
 from incumbent.leadership.reports.host_roles import has_running_jobs, working_candidates
 from incumbent.leadership.reports.leader import Candidate, candidates_of
@@ -53,9 +53,8 @@ _SHOWN_FOR_LOCKS: Final = (StatementCode.PAUSED, StatementCode.STUCK, StatementC
 class Observations(NamedTuple):
     """What the engine doesn't store, so that the dashboard has to note when it first saw it."""
 
-    unrecorded_end: tuple[int, int] | None = (
-        None  # the token of a term without a record of its end, and the time
-    )
+    # The token of a term without a record of its end, and the time.
+    unrecorded_end: tuple[int, int] | None = None
     waiters: Mapping[int, int] = MappingProxyType({})  # by their order
     # The time for waiters that the next read finds. All names of the first listing share it, so that none wins by chance.
     arrival_ms: int | None = None
@@ -193,9 +192,7 @@ def _with_holder(
 ) -> OverviewRow:
     """A member whose term has ended holds the lock until its work stops."""
     if is_semaphore_queue(row.name):
-        size = values.get(SLOTS_CELL, b"")
-        slots = int(size) if size.isdigit() and len(size) <= SLOTS_DIGITS_MAX else None
-        return replace(row, waiters=len(queue), slots=slots)
+        return replace(row, waiters=len(queue), slots=slot_count(values.get(SLOTS_CELL)))
     if queue and (row.leader is not None or queue[0].ended):
         since_ms = leads_since_ms(queue[0], token or 0, records)
         return replace(row, leader=queue[0].candidate, since=since_ms, held=1, waiters=len(queue) - 1)

@@ -57,6 +57,11 @@ class PruneOptions:
     include_data: bool = False
 
 
+def slot_count(value: bytes | None) -> int | None:
+    """Return the number in a semaphore's SLOTS_CELL, or None if the cell has other data."""
+    return int(value) if value and value.isdigit() and len(value) <= SLOTS_DIGITS_MAX else None
+
+
 async def prune(
     engine: Engine, options: PruneOptions, wall_ms: Callable[[], int]
 ) -> AsyncGenerator[tuple[str, KeptFor | None], None]:

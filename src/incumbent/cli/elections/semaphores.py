@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from incumbent.engines.api import Engine
 from incumbent.errors import NotAllowed
-from incumbent.leadership.pruning import SLOTS_CELL, SLOTS_DIGITS_MAX
+from incumbent.leadership.pruning import SLOTS_CELL, slot_count
 from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_duration
 from incumbent.leadership.reports.listing import answered, read_summary
 from incumbent.leadership.reports.summary import ElectionSummary
@@ -63,10 +63,10 @@ async def read_size(engine: Engine, name: str) -> int | None:
     if not name.startswith("semaphore/"):
         return None
     try:
-        value = (await engine.read_cell(f"{name}/queue", SLOTS_CELL)).value or b""
+        value = (await engine.read_cell(f"{name}/queue", SLOTS_CELL)).value
     except NotAllowed:  # `name` may be a slot or a queue, and no access rule covers a name below those
         return None
-    return int(value) if value.isdigit() and len(value) <= SLOTS_DIGITS_MAX else None
+    return slot_count(value)
 
 
 async def read_semaphore(engine: Engine, name: str, size: int, now_ms: int) -> SemaphoreStatus:
