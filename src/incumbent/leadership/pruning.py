@@ -123,9 +123,9 @@ def _groups_using_data(group: str, cells: dict[str, Cell]) -> list[str]:
     """The other groups whose members rely on this group's cells, even while it has no candidate."""
     if (share := share_of(group)) is not None:
         return [share]
-    slots = cells.get(SLOTS_CELL, _ABSENT).value or b""
-    if kind_of(group, ()) is ElectionKind.SEMAPHORE and slots.isdigit() and len(slots) <= SLOTS_DIGITS_MAX:
-        return [f"{group.removesuffix('/queue')}/{number}" for number in range(int(slots))]
+    slots = slot_count(cells.get(SLOTS_CELL, _ABSENT).value)
+    if kind_of(group, ()) is ElectionKind.SEMAPHORE and slots is not None:
+        return [f"{group.removesuffix('/queue')}/{number}" for number in range(slots)]
     shards = cells.get(SHARDS_CELL, _ABSENT).value or b""
     if group.startswith("standby/") and shards.isdigit() and len(shards) <= SLOTS_DIGITS_MAX:
         return [f"{group}/{number}-of-{int(shards)}" for number in range(int(shards))]
