@@ -3,8 +3,6 @@
 Each result is saved under ``.cache/bench/COMMIT``. A second run on the same commit only runs what is missing.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import shlex

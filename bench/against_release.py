@@ -7,8 +7,6 @@ It suits the benchmarks that print a time for each case, such as `handover`, `fa
 below 1 means that this tree is faster. A baseline's cases are the same code in both runs, so their ratios show the noise.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

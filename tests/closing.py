@@ -1,7 +1,5 @@
 """A fixture that closes a test's clients even if the test fails, so that no socket leaks into the next test."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack
 from typing import Any

@@ -1,7 +1,5 @@
 """Settings for all tests. Its being here also puts the repository's root on the path, whichever part is run alone."""
 
-from __future__ import annotations
-
 import gc
 import signal
 

@@ -4,8 +4,6 @@ A Python block that begins with a file's name, as in ``# worker.py``, is a whole
 with the names that its page takes for granted.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

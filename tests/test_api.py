@@ -1,7 +1,5 @@
 """The public API is complete, easy to reach and cheap to import. tests/releases checks that released names stay."""
 
-from __future__ import annotations
-
 import ast
 import dataclasses
 import inspect

@@ -4,8 +4,6 @@ How to read a failure: ``voter/loop/driver.py: Driver.call`` is on the page and 
 if the code goes another way now, correct the journey.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the documentation says exists, and what exists is documented."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """Lengths of time are taken as people write them, or refused by name."""
 
-from __future__ import annotations
-
 import math
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Examples in the README and the docs work: Python compiles and imports what exists, URLs have known options, commands are accepted."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex

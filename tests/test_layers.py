@@ -3,8 +3,6 @@
 Read from the source text, so imports under TYPE_CHECKING and inside functions count like any other.
 """
 
-from __future__ import annotations
-
 import ast
 from functools import cache
 from pathlib import Path

@@ -11,8 +11,6 @@ How to read a failure:
 ``python -m tests.test_names`` prints the counts.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The README as it is written: its programs, its three voters, its demos and its figures."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

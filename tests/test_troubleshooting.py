@@ -1,7 +1,5 @@
 """What the page of troubleshooting quotes is what the program says."""
 
-from __future__ import annotations
-
 import re
 
 from incumbent import Reason, errors

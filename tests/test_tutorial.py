@@ -1,7 +1,5 @@
 """The tutorial, step by step, as it is written: what the programs print stands on the page."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

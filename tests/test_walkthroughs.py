@@ -1,7 +1,5 @@
 """The tutorials, typed as they are written."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.examples import ROOT

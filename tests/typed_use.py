@@ -1,7 +1,5 @@
 """Never run: mypy and pyright check here what users' type checkers will see."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager
 from typing import assert_type

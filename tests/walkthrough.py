@@ -4,8 +4,6 @@ A Python block that begins with a file's name is saved. In a console block the l
 comes of them, in which … stands for anything. Ports become free ones, and `sleep` takes longer: the machine of a test is busy.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -6,8 +6,6 @@ resident, what its disk holds, and where its log begins and ends. At the end the
 grows for ever is seen there, and caches that fill at the beginning are not. ``--directory`` keeps the cluster, and the same again goes on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -11,8 +11,6 @@ connection tells, and a silent one, which only a timeout tells, always stand sid
 leaders, each just after the former one has restarted, because a client's memory of that restart can delay a few failovers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

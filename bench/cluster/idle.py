@@ -5,8 +5,6 @@ each node: its share of a core, its resident memory, and how many segments with 
 ``--rival`` does the same to etcd (a key with a lease for each election) or ZooKeeper (an ephemeral node, and pings).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -6,8 +6,6 @@ gap of half the election timeout in the probe before it is spurious: nothing but
 dead. Both are printed. Exit code 1 when there was a spurious one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 import itertools

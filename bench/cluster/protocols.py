@@ -5,8 +5,6 @@ changes nothing. A gap is from the fault to the next acknowledged write. ``--rea
 this machine's disk, which take turns: writes a second with 1 and 64 in flight, and the gap when the leader is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ its leader is killed, several times: it must not grow. Watchers: each is a candi
 share; printed is what one more costs a node in memory, and what one change costs the nodes in CPU for each watcher that it wakes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import tempfile

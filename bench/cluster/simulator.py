@@ -3,8 +3,6 @@
 Each sample is one seed of 5,000 events and its healing, on one core. Memory is looked at before the first and after the last.
 """
 
-from __future__ import annotations
-
 import resource
 import time
 

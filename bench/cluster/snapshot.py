@@ -5,8 +5,6 @@ linearizable reads meanwhile (as between two heartbeats: a round from the leader
 two acknowledged writes (all nodes share one disk here), and every node's peak memory against the state's size and what it held before.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -9,8 +9,6 @@ writes of the previous release. The systems take turns in short trials, so that 
 of the trials, and a ratio is the median of the ratios within each round of trials.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

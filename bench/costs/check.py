@@ -5,8 +5,6 @@ are the clock alone, which is the least that any such answer can cost, and what 
 somebody else sets (free, and wrong after a stop past the TTL), guarded by a lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

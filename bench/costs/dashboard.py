@@ -4,8 +4,6 @@ One viewer is a real Chromium, and the others read the same event stream. Each e
 history. The engine is a Redis that this script starts, and its own counter of commands measures the load.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import tempfile

@@ -4,8 +4,6 @@ The servers run on loopback without fsync, which would hide the fence's cost. SQ
 too. To compare with a release, use `bench.against_release`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 The baseline is the same process before it imports the library. Memory is what no other process shares. It needs Linux.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -7,8 +7,6 @@ The last line for each engine has this version's figures divided by the earlier 
     python -m bench.costs.guardians [--engine etcd] [--workers 16] [--kills 12] [--rounds 2] [--release VERSION]
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import json

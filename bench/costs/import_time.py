@@ -5,8 +5,6 @@ slows down in the middle slows both. Samples may be slightly negative where the 
 ratio of the two interpreters' run times.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -6,8 +6,6 @@ for the ratio. The two schedulers take turns, so that a change in the machine's 
 With ``--spread``, each job has its own time. A sample is then the process's CPU time, and the writes are counted.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -1,7 +1,5 @@
 """Numbers per second from a `Sequence`, against one `nextval` or `INCR` call for each on the same server."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

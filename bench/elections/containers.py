@@ -5,8 +5,6 @@ until the waiting candidate leads. The baseline is a PostgreSQL advisory lock, w
 alternate, so that other load on the machine slows all of them alike.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ A sample lasts from right before the leader resigns, is killed or is paused, unt
 passes no option but the TTL; `guarded` adds `fenced=True`. The recipes use the same TTL.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

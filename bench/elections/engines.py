@@ -6,8 +6,6 @@ let go, again and again, alone. Servers run as they come: three for the own clus
 commits, one Redis with every write on disk; for Kubernetes the fake of incumbent.testing.
 """
 
-from __future__ import annotations
-
 import random
 import signal
 import subprocess

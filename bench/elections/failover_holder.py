@@ -5,8 +5,6 @@ whether one node led both the election and the Raft cluster. Where the leader of
 before the signal to the next leader's first write that the resource accepted; else to the next linearizable read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from dataclasses import dataclass

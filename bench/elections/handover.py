@@ -5,8 +5,6 @@ a body that ends at once, to the line in which the other one leads. *handover*: 
 them stand a linearizable read and a durable write of the same engine in the same run: a gap is some of these.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import time

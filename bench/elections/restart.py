@@ -4,8 +4,6 @@ Nobody else stands, and there is no guardian. The time is from right before the 
 Python that starts and imports, which `ready` shows by itself: from the same moment until it is about to connect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

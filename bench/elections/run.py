@@ -7,8 +7,6 @@ includes starting a shell. *command*: the program alone is killed. *all*: the wr
 ``--fenced``, as `incumbent run` comes.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -8,8 +8,6 @@ The command fails if a ratio reaches 2, unless its row states why it must grow. 
 version's `src` in ``PYTHONPATH``.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -3,8 +3,6 @@
 Each version runs in its own process. They take turns in short rounds, so that other load slows both alike.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import subprocess

@@ -9,8 +9,6 @@ has to add itself. A host is lost by cutting its relay before the holder is kill
 keepalives, so this can't show an advisory lock with shorter `tcp_keepalives_*` than Linux's default of two hours.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import logging

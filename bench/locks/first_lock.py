@@ -4,8 +4,6 @@ The CPU time includes that of the process's children, such as a guardian. The ba
 taken with psycopg. The programs alternate, so that other load on the machine slows all of them alike.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import subprocess

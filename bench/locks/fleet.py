@@ -8,8 +8,6 @@ traffic. A request is what a client sends at once, and bytes count in both direc
 *newcomer*: the same when another worker connects and joins. Both include the idle traffic. The times are those of handovers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

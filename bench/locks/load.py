@@ -12,8 +12,6 @@ engines, the benchmark fails if a cycle is too fast to have gone through the rel
 with the previous release on the same servers, and reports each rate as a multiple of the release's.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

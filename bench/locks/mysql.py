@@ -8,8 +8,6 @@ lock. The baseline is our PostgreSQL engine, which is notified. The two alternat
 which they all join, is shown apart from the later ones. Reads, commits and failed swaps are for each turn, and include renewals.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

@@ -8,8 +8,6 @@ Four parts only run if `--part` names them: `fleets` and `listeners`, which `ben
 `bench.locks.support.snapshot_part`, and `busy`, which compares a contended lock with that of `--release` or `--commit`.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -1,7 +1,5 @@
 """Runs three real nodes of ``incumbent serve`` for benchmarks: on loopback, or each in a network namespace whose link can be cut."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

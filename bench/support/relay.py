@@ -1,7 +1,5 @@
 """Relays that make the benchmarks' servers appear further away, and count their traffic."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import selectors

@@ -5,8 +5,6 @@
 One line with ``--json``, a table for people without.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -1,7 +1,5 @@
 """The workloads that the throughput and idle benchmarks run on incumbent and on its baselines."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence

@@ -4,8 +4,6 @@ Three nodes of the project's own cluster elect, and three brokers have a copy of
 With --kafka a real Kafka has the same partitions in the same run, first as it comes, then told to notice a dead broker after a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

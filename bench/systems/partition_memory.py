@@ -3,8 +3,6 @@
 Three brokers keep all records, of 200 bytes each. The times are those of each step.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import tempfile

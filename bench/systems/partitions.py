@@ -4,8 +4,6 @@ Three nodes of the project's own cluster elect the coordinator; three more proce
 node comes back, is reported in sync and leads its share again before the next one is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

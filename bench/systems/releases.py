@@ -4,8 +4,6 @@ Each commit runs its own nodes and its own client, and they take turns. `cpu_us`
 for one request. Needs the git history.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import Awaitable, Callable

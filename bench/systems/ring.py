@@ -4,8 +4,6 @@ The nodes are those of the example, with a store that answers at once; the engin
 fails over in the same run. All share this machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import tempfile

@@ -4,8 +4,6 @@ Three nodes of the project's own cluster elect the active replica. Nodes, replic
 the disks of all replicas in the set before it is answered.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

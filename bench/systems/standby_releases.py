@@ -3,8 +3,6 @@
 The groups take turns, and have the same client. Needs Linux and the git history.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import tempfile

@@ -4,8 +4,6 @@ Each has three nodes with minimum=2, and they take turns. The built-in cluster e
 the client share this machine. Needs Linux.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import time

@@ -14,8 +14,6 @@ See also `incumbent.contrib` (FastAPI, Django, Celery and APScheduler), `incumbe
 `incumbent.errors` and `incumbent.testing`.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Makes `help()`, `repr()` and pickles show the path from which users import a class, instead of its source file."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Durations as people write them: 5, 0.5, "5s", "500 ms", "1.5 min", or a `datetime.timedelta`. PURE."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, Protocol, TypeAlias
 

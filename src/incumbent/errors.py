@@ -34,8 +34,6 @@ They form this hierarchy::
 Errors from drivers and other libraries are translated into these. The original is in `__cause__`.
 """
 
-from __future__ import annotations
-
 
 class IncumbentError(Exception):
     """The base class of all incumbent's exceptions.

@@ -3,8 +3,6 @@
 The types keep an index from being used as a term, or a term as a token.
 """
 
-from __future__ import annotations
-
 from typing import Final, NewType
 
 from incumbent.errors import InvalidInput, invariant

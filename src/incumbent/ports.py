@@ -4,8 +4,6 @@ Also the hook by which an engine reports the errors that it retries.
 The real implementations are in `system`, `storage` and `voter`, the simulated ones in `sim`. One suite of tests runs on both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Protocol

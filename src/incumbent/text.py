@@ -4,8 +4,6 @@ Names, values and reasons come from other processes, and errors quote what serve
 a line of the log; an escape sequence would change the operator's screen.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Every module outside the `support` folders is a command, and the published commands are valid."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from argparse import ArgumentParser

@@ -1,7 +1,5 @@
 """The benchmark of all engines runs on one of them, ours beside its recipe, and prints ratios."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The failover benchmarks run, print one object of the agreed shape, and hit the nodes that they name."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

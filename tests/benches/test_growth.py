@@ -1,7 +1,5 @@
 """The benchmarks of what grows run on small numbers, and the judge of growth sees some."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The benchmarks and their baselines do not import each other in a circle, and helpers import no command."""
 
-from __future__ import annotations
-
 import ast
 
 from tests.benches.scripts import MODULES, is_command

@@ -1,7 +1,5 @@
 """The judge of spurious elections: it blames a stall that there was, and nobody else's."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The memory benchmark writes, restarts a node, and makes it copy everything."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.benches.scripts import printed

@@ -1,7 +1,5 @@
 """The benchmarks of partitions kill a node and the coordinator, and wait until the others lead everything."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.benches.scripts import printed

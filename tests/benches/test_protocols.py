@@ -1,7 +1,5 @@
 """The comparison of the protocols prints every case for every protocol."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.consensus.protocols import PROTOCOLS

@@ -1,7 +1,5 @@
 """The benchmark of restarts runs, and waiting for a TTL stands beside what makes it needless."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.benches.scripts import printed

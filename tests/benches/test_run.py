@@ -1,7 +1,5 @@
 """The benchmark of `incumbent run` measures what it says."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The throughput benchmark compares trials that ran next to each other."""
 
-from __future__ import annotations
-
 import pytest
 from bench.cluster.throughput import ratios
 from bench.support.workloads import Trial

@@ -1,7 +1,5 @@
 """Histories for the tests of the judge of linearizability, and a second judge that simply tries every order."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The judge says ok to a clean history, and finds each way in which one can be bad."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The judge of linearizability finds each kind of lie, and takes nothing tricky for one."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Hashable, Sequence
 

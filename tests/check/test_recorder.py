@@ -1,7 +1,5 @@
 """What `incumbent.Recorder` writes is what the checker reads. They share no code, so they could drift apart."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

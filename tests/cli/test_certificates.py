@@ -1,7 +1,5 @@
 """``incumbent certificates``: the files that it makes, and a first cluster that runs with them."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The command line: what it prints, what it returns, and that it is documented."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -1,7 +1,5 @@
 """`incumbent cluster` falls back to INCUMBENT_URL when it has no endpoints."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

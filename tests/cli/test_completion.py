@@ -1,7 +1,5 @@
 """``incumbent completion``: the scripts, run by the shells that they are for."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The demo's parts, and that it leaves no process behind, however it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import os

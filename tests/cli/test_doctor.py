@@ -1,7 +1,5 @@
 """`incumbent doctor` and `incumbent engine bump`: what they find, what they return, and what they never show."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """``incumbent VERB [URL] ELECTION`` on `local://`, with candidates in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Every command with a wrong, an empty and an unreachable address: an exit code and one plain line, never a traceback."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Files give the same result with every encoding, line end and locale."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

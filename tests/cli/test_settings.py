@@ -1,7 +1,5 @@
 """The settings of `incumbent serve`: from a file, the environment and flags, the latter having priority."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

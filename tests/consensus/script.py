@@ -1,8 +1,6 @@
 """A cluster for stories: nothing happens by itself. Every message waits until the test delivers or drops it, every write
 is done when the test says so, and time is what the test sets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from random import Random
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Timeouts that follow the round trips which the leader measures, between a floor and a ceiling."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A commit may wait a little for an append to carry it; it never waits longer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

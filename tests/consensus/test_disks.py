@@ -1,7 +1,5 @@
 """A leader whose disk does not respond steps down (P56), unless the others' disks are as slow."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.consensus.api import DeadlinePassed, Proposed, Received, Role, TransferRequested

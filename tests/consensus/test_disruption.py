@@ -1,7 +1,5 @@
 """Nobody disturbs a healthy leader, and no leader stays that has lost its quorum: pre-vote, stickiness, check-quorum."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.consensus.api import DeadlinePassed, Proposed, Received, Role

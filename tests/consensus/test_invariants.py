@@ -1,7 +1,5 @@
 """Each invariant of a voter's state stops it when it is broken on purpose."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Who votes, and how that changes: joint consensus (Raft section 6, dissertation 4.2 and 4.3). P57."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.consensus.api import DeadlinePassed, Membership, Received, Role

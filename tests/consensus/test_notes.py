@@ -1,7 +1,5 @@
 """Every note is emitted by some story, and has its meaning in one line."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Raft's elections, test by test with the section of the paper (or of the dissertation) that each defends."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.consensus.api import DeadlinePassed, Received, Role

@@ -1,7 +1,5 @@
 """Raft's replication, test by test with the section of the paper that each defends."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """The parts that protocols share, and the bytes of Raft's messages."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import get_args
 

@@ -1,7 +1,5 @@
 """The table of protocols: everything above takes a protocol from there."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

@@ -1,7 +1,5 @@
 """Linearizable reads without log entries: ReadIndex (dissertation 6.4)."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.consensus import reads

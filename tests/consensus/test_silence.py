@@ -1,7 +1,5 @@
 """A leader that falls silent: no connection closes, so only time tells. Its followers campaign in the order of their ranks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

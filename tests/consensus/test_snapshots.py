@@ -1,7 +1,5 @@
 """Delete old entries, and send a snapshot to followers that lack them (Raft section 7, figure 13)."""
 
-from __future__ import annotations
-
 import zlib
 
 import pytest

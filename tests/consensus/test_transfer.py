@@ -1,7 +1,5 @@
 """Handing leadership over (dissertation 3.10), and voters of higher priority."""
 
-from __future__ import annotations
-
 from incumbent.consensus.api import DeadlinePassed, Received, ReplicaRefusedReason, Role, Timing
 from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import Append, TimeoutNow

@@ -3,8 +3,6 @@
 A failing seed is in the test's id: ``pytest "tests/consensus/test_wandering.py::test_nothing_promised_is_broken[3]"``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 

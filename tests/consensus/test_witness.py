@@ -1,7 +1,5 @@
 """Witnesses: they vote and keep terms and memberships, hold no data, and never lead."""
 
-from __future__ import annotations
-
 from incumbent.consensus.api import DeadlinePassed, Membership, Proposed, ReplicaLimits, Role
 from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply, Vote

@@ -2,8 +2,6 @@
 network loses, doubles and reorders, processes end between any two steps, members come and go. After each step everything that
 was ever promised is looked at."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Reads what leaders did (`programs/history.py`), and says where two led at once or a tick came twice."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import pairwise
 from pathlib import Path

@@ -3,8 +3,6 @@
 python -m tests.contrib.kills jobs --rounds 100
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import signal

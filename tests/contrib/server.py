@@ -1,7 +1,5 @@
 """Runs a program with leaders in a directory of its own, strikes the leader, and waits for the next one."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

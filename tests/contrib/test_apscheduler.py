@@ -1,7 +1,5 @@
 """Jobs of APScheduler run where one process leads, and each tick at most once."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -1,7 +1,5 @@
 """One beat sends, whichever scheduler it is built on, and no task is sent twice."""
 
-from __future__ import annotations
-
 import random
 import time
 from datetime import timedelta

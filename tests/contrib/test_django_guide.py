@@ -1,7 +1,5 @@
 """The views in the Django guide run as pasted, on real servers and under Django's test runner."""
 
-from __future__ import annotations
-
 import http.client
 import os
 import re

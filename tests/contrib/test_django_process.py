@@ -1,7 +1,5 @@
 """Which Django processes run the jobs of a scheduler that is started while the project loads."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The programs in the framework guides run as pasted."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

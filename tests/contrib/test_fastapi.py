@@ -1,7 +1,5 @@
 """One worker of all runs the background task, under the servers that people use."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

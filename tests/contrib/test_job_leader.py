@@ -1,7 +1,5 @@
 """A tick begins at most once, whichever leader asks, and the next leader reports the one that may be lost."""
 
-from __future__ import annotations
-
 import json
 import logging
 import time

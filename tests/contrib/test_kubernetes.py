@@ -1,7 +1,5 @@
 """The Service's traffic reaches the leader only, with the manifests and the rights that the page shows, on a real API server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

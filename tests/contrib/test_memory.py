@@ -1,7 +1,5 @@
 """The engine in memory keeps the protocol of all engines."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """The fixture for tests of a program that leads."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

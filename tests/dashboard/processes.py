@@ -1,7 +1,5 @@
 """Runs the dashboard as users do, and reads its event stream."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

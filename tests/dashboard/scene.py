@@ -4,8 +4,6 @@ It prints "ready" and runs until it is killed. A line on standard input adds an 
 names. The past terms are made up, so that a timeline covers an hour.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import AsyncExitStack

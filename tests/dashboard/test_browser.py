@@ -1,7 +1,5 @@
 """The dashboard in headless Chromium."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

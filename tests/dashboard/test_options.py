@@ -1,7 +1,5 @@
 """`incumbent dashboard` and `incumbent demo --web` reject unsafe options before they listen."""
 
-from __future__ import annotations
-
 import socket
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The shared reader, on a real engine whose calls are recorded, and the index that it fills."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import aclosing, asynccontextmanager

@@ -1,7 +1,5 @@
 """`incumbent dashboard` as a process: who may connect, what it changes, and what it sends."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

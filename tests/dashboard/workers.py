@@ -1,7 +1,5 @@
 """Candidates with default names for the browser tests: ``python -m tests.dashboard.workers URL ELECTION WORK``."""
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -1,7 +1,5 @@
 """The stranger's engine, broken in one way for each check of the suite, to show that the check can fail."""
 
-from __future__ import annotations
-
 import asyncio
 import fnmatch
 import math

@@ -5,8 +5,6 @@
 Stands again after every loss, for ever. While it leads it acts as often as it can, each time after its own check.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real processes that stand in one election: starts, stops and kills them, reads what they wrote down, and has it judged."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Fixtures for tests on a server that a module shares: the module's own fixture `server` says which."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Between an engine and a ZooKeeper: hands frames on, and loses the answers to some requests together with the connection."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import struct

@@ -5,8 +5,6 @@ it saw the record change, whose times it reads in whole seconds; it updates unde
 empty holder and one second.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What real holders go through on any server that others run. Each function is one story, and its history is judged."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from pathlib import Path

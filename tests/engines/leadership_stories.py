@@ -4,8 +4,6 @@ Every story is run on each engine (`test_leadership.py`). A `Gate` stands betwee
 through what it is told to.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

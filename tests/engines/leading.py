@@ -1,7 +1,5 @@
 """What tests of engines on foreign servers do again and again, and the two stories that are the same on each."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """The stranger's engine with the optional methods that list, prune and announce groups."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping, Sequence
 
 from incumbent.engines.api import Cell, StoredGroup

@@ -1,7 +1,5 @@
 """Uses many group names once each. It needs only the API of 0.1.0, so every release can run it."""
 
-from __future__ import annotations
-
 import secrets
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """A cluster of one in memory, in injected time, whose answers can be lost: what the engine's tests link to."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A user's program in a process of its own: its exit code, and all that it printed."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sqlite3

@@ -12,8 +12,6 @@ lose requests and replies or delay them, which is what tests of the layers above
     store.tick()                                                                 # after moving an injected clock
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import secrets

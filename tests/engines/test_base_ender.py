@@ -1,7 +1,5 @@
 """The loop that the built-in enders share: what it retries, what it reports, and when it reconnects."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.engines.api import Ref

@@ -1,7 +1,5 @@
 """The queue in front of an engine's calls."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

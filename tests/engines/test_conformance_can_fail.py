@@ -1,7 +1,5 @@
 """A checker that never failed proves nothing: each check of the suite sees the fault planted for it."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The conformance suite accepts a correct engine, wherever the process pauses."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import count

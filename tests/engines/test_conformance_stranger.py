@@ -1,7 +1,5 @@
 """An engine that a stranger wrote from the protocol alone passes the suite, in injected time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -6,8 +6,6 @@ The tested servers are those of tests/interop/versions.py. Their results are wri
 tests/interop/results.md by `make interop ARGS=--write`.
 """
 
-from __future__ import annotations
-
 from dataclasses import fields
 from importlib import import_module
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The connections that `engines.http` keeps between requests."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

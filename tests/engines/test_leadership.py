@@ -1,7 +1,5 @@
 """Every story of leadership on every engine: a directory, and three real voters."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Looking changes nothing (issue 17): the store's whole content is compared before and after each command that looks."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

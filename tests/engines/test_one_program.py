@@ -1,7 +1,5 @@
 """One program, unchanged but for its URL, is led by every engine: two processes, a kill, and a resource that sees tokens rise."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import time

@@ -1,7 +1,5 @@
 """Password files are read as people save them, and again after they change."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

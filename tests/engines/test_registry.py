@@ -1,7 +1,5 @@
 """URLs are taken apart once, refused by name, and never printed with their secrets; engines load when used."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

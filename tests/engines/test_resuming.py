@@ -1,7 +1,5 @@
 """A leader that is killed and started again with its file, on every engine: it need not wait for its own TTL, and is nobody else."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import time

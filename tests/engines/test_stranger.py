@@ -1,7 +1,5 @@
 """The stranger's fault hooks do what the tests of the layers above rely on."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Standing in several trips: what the second one may find."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -6,8 +6,6 @@ Leads, and while it leads writes into a SQLite database, each row under its toke
 its terms stands in HISTORY, for `incumbent check`. RESUME is the file to resume by; "none" = it does not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

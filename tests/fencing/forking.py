@@ -1,7 +1,5 @@
 """Runs a function in a forked child, for tests of forks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Final

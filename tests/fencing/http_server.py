@@ -4,8 +4,6 @@ KIND is ``wsgi`` (the standard library's server) or ``asgi`` (uvicorn). The appl
 the token that it was admitted with; ``/slow`` first says that it is inside and waits for a file to appear. Prints its port.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

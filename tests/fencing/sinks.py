@@ -1,7 +1,5 @@
 """All kinds of fenced resources together, for clients that write to each: every note is a line ``token text``."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import sqlite3

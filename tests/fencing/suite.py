@@ -3,8 +3,6 @@
 A kind of fence makes a `Sink` and gives it as the fixture `sink` to a class that inherits from here.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

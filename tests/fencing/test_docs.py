@@ -1,7 +1,5 @@
 """The examples on the page of fencing run, each on its own resource, and its limits are those of the source."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import os

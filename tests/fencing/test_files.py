@@ -1,7 +1,5 @@
 """The fence for a file refuses a former leader, also after crashes, forks and full disks."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """The middlewares for ASGI and WSGI, called as a server would call them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

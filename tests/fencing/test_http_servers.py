@@ -1,7 +1,5 @@
 """The middlewares on real servers: two workers, restarts, and handlers that stand in the way."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import signal

@@ -1,7 +1,5 @@
 """The fence in memory: one process, many threads."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

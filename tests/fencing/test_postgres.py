@@ -1,7 +1,5 @@
 """The fence over PostgreSQL, on a real server: every isolation level, in transactions of one's own and in the fence's."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The fence over Redis, on a real server: the check and the write are one script."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

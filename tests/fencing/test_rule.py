@@ -1,7 +1,5 @@
 """Tokens as text, and the names of fences."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

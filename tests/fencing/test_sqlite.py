@@ -1,7 +1,5 @@
 """The fence over SQLite refuses a stale leader, whatever happens around it."""
 
-from __future__ import annotations
-
 import sqlite3
 import subprocess
 import sys

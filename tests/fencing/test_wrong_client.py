@@ -1,7 +1,5 @@
 """A client that does the wrong thing on purpose corrupts nothing in any sink, and the judge agrees."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

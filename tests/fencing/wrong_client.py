@@ -5,8 +5,6 @@ ones then lose their lease in their way, wait until the successor has written, a
 happened. Says on standard output, as JSON lines, what it did and what came of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

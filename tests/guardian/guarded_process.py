@@ -5,8 +5,6 @@
 Obeys one JSON command per line of stdin and answers each with one JSON line: see `Guarded`. Dies only when killed or told.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Real guarded processes, and an engine of another package whose ender writes down its calls."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The guardian with real processes: only the kernel's word ends a session, and then at once."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The helper's decisions, in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from unittest import mock

@@ -1,7 +1,5 @@
 """The guarded process's side, in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """The process that kills: at the deadline, whatever holds the interpreter's lock, and never after a clean end."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """What the two processes say to each other: whole, bounded, secret."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 

@@ -1,7 +1,5 @@
 """Evaluates the shipped alert rules on the scrapes of a run, which are slowed down to last for minutes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The checker: compares samples of the views with the truth. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The incidents: what happens, what `why` must then say, and which alerts must fire."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path

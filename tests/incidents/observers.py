@@ -1,7 +1,5 @@
 """Samples the commands, the dashboard and the metrics in the background."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -1,7 +1,5 @@
 """One election with real candidates and observers, and the steps that incidents are made of."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

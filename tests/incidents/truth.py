@@ -1,7 +1,5 @@
 """What really happened in one election, from the candidates' own records. Times are wall-clock milliseconds."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

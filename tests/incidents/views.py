@@ -1,7 +1,5 @@
 """Reads the JSON of each view into one form, using only the keys that users can rely on."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The servers of each engine, all on the loopback interface."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Every test runs once. The exit status is 1 if a test failed, or if nothing ran on a server.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -1,7 +1,5 @@
 """etcd: Go's `concurrency.Election` and `etcdctl elect` beside ours."""
 
-from __future__ import annotations
-
 import base64
 import subprocess
 from pathlib import Path

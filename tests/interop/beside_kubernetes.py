@@ -1,7 +1,5 @@
 """Kubernetes: client-go's `leaderelection` beside ours, in one Lease of real API servers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

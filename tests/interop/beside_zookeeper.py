@@ -1,7 +1,5 @@
 """ZooKeeper: kazoo's `Election`, and Curator's `LeaderSelector` and `InterProcessMutex`, beside ours."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import ExitStack
 from functools import partial

@@ -4,8 +4,6 @@ A candidate of another library is a small program around that library. It prints
 nanoseconds of the wall clock, and says so before it lets go. For a line on its standard input it resigns, and stands again.
 """
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

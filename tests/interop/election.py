@@ -1,7 +1,5 @@
 """One election of ours and others: each leader meets with every fault, and in the end each candidate leads."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -8,8 +8,6 @@ with the lower token **led late**: its place was over, or the other one would no
 - Where nothing had happened to it, its place was not over: whoever has the higher token passed it over. Ours must not.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass

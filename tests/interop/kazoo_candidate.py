@@ -5,8 +5,6 @@
 What it prints and obeys is said in tests/interop/candidates.py. Its token is the zxid that created its node.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

@@ -5,8 +5,6 @@
 What it sees of itself goes into the history, as `incumbent check` reads it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The table of tests/interop/results.md that says what the engines were held to, and its summary for docs/reference/engines.md."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The candidates of other languages, built."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

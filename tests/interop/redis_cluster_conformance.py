@@ -1,7 +1,5 @@
 """The Redis engine passes the suite on a Redis Cluster, asked at a node that has to send it on."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 

@@ -5,8 +5,6 @@
 A process of its own. Says at which ports it stands for these servers, and obeys `cut` and `mend` on its standard input.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What pytest's XML reports say of one server."""
 
-from __future__ import annotations
-
 import re
 import sys
 import xml.etree.ElementTree as ET

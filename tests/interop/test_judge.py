@@ -1,7 +1,5 @@
 """The judge of mixed elections finds what it is for, and the run before it finds who never leads."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What `make interop` says is what pytest reported."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

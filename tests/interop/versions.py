@@ -1,7 +1,5 @@
 """The servers that the engines are tested on. `.ci/run` uses the default one of each, and `make interop` all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path

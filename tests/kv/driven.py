@@ -1,7 +1,5 @@
 """A machine that numbers its log by itself and checks itself after every command."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from incumbent.ids import Index, Term

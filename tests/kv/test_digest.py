@@ -1,7 +1,5 @@
 """The digest stands for the whole state, whichever way it came about, and costs what has changed."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

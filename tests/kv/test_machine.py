@@ -1,7 +1,5 @@
 """The machine does what kv/api.py says, and its invariants can fail."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -1,7 +1,5 @@
 """The machine agrees with a naive model of itself, and its log with its bytes, on random logs."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What the machine remembers of sessions and leases beside their keys: answers given, and what was left at a checkpoint."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import msgspec

@@ -1,7 +1,5 @@
 """Cluster objects on a simulated engine, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager

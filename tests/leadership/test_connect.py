@@ -1,7 +1,5 @@
 """Connecting and closing: which arguments are refused, and which parts belong to the caller."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The examples on the pages of failover and of operating run, each on a directory."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

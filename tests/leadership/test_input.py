@@ -1,7 +1,5 @@
 """Ordinary input is taken, or refused by the name of the field before anything is done."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 

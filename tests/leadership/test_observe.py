@@ -1,7 +1,5 @@
 """Observing an election without being a candidate."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 

@@ -1,7 +1,5 @@
 """Operations, preferences and the history, on a simulated engine in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The same operations on real engines: a local directory, and a cluster of three voters."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -3,8 +3,6 @@
 What is known from a run that was broken off is not asked again; see results.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """Plant a mutant in a copy of everything and let its killers at it, in processes of their own."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

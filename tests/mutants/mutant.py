@@ -5,8 +5,6 @@ part of the laboratory that has to go red on the mutated source: seeds first, th
 nothing of that reaches (a disk's bytes, a process of its own, one rule of one page) tests by their names.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass

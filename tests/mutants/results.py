@@ -4,8 +4,6 @@ A verdict is good for as long as nothing changes that it rests on: the source, t
 read nothing but the source, so a new test does not make them run again.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The planted faults: each can still be planted, and the laboratory kills them. `make mutants` runs them all."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

@@ -1,7 +1,5 @@
 """Certificates of a throwaway authority, as an operator would have them made."""
 
-from __future__ import annotations
-
 import datetime as dt
 from pathlib import Path
 

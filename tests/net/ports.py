@@ -1,7 +1,5 @@
 """Ports for voters that must know each other's addresses before any of them listens, also across restarts."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

@@ -1,7 +1,5 @@
 """The bytes of a frame, which processes of different releases exchange."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

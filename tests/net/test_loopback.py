@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from incumbent.net.address import is_loopback

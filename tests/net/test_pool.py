@@ -1,7 +1,5 @@
 """Which connections the pool reuses, and when it closes them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

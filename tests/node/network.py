@@ -1,7 +1,5 @@
 """Pure nodes on a table: messages move by hand, time by hand, disks succeed at once unless stalled. Deterministic."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """A leader answers renewals alone for a short time after a quorum has heard it, and no later leader ends such a lease too early."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.ids import NodeId

@@ -1,7 +1,5 @@
 """The state has limits: new members are refused beyond them, and existing members are not affected."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -4,8 +4,6 @@ hand over: what was promised about requests and leases is kept.
 A failing seed is in the test's id: ``pytest "tests/node/test_chaos.py::test_promises_are_kept[7]"`` replays it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from random import Random

@@ -1,8 +1,6 @@
 """The remaining time of a lease is written to the log, so that frequent changes of leaders do not keep the lease of a dead
 holder alive."""
 
-from __future__ import annotations
-
 from incumbent.consensus.api import Role
 from incumbent.consensus.raft.messages import Append
 from incumbent.ids import RequestId

@@ -1,7 +1,5 @@
 """Nodes whose states differ notice it: the minority stops, and without a majority nothing is acknowledged."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """No command goes into the log before the log says that every member can read it."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.consensus.api import ReplicaLimits

@@ -1,7 +1,5 @@
 """Requests for other members and other leaders: each ends exactly once (Table sees to that), as what it was."""
 
-from __future__ import annotations
-
 from incumbent.consensus.api import Membership, ReplicaLimits, Role
 from incumbent.consensus.raft.messages import Append, TimeoutNow
 from incumbent.ids import NodeId

@@ -1,7 +1,5 @@
 """The pure node's leases: they end only as their rules say, over leader changes, stalled disks and lost messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The pure node: every request ends once and truthfully, and what it knows of itself can be checked."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A node that begins with a snapshot, its own or another's, answers as if it had applied everything itself."""
 
-from __future__ import annotations
-
 from incumbent.consensus.api import ReplicaLimits
 from incumbent.ids import NodeId
 from incumbent.kv.api import KvResultCode, LeaseRevoke, Once, PutKey

@@ -1,7 +1,5 @@
 """``python -m tests.promises``: prints the promises, and exits with 1 if one lacks a test or a mutant."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """What there is for each promise: tests, stories, conformance checks and planted faults that name it."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import Counter

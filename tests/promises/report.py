@@ -1,7 +1,5 @@
 """The printed list of promises, and the evidence for one of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import groupby
 

@@ -1,7 +1,5 @@
 """The numbered promises, one sentence each. A test that holds one names its number, and a planted fault turns such a test red."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Every promise has tests and mutants, and the command prints them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

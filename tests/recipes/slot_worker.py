@@ -5,8 +5,6 @@ releases when the process ends. A process that finds the lock taken has a slot t
 with OVERLAP.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

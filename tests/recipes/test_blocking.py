@@ -1,7 +1,5 @@
 """The recipes from threads, on a real event loop in a real daemon thread."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The example of a cache: real processes that die, sleep and come back, and a judge that finds what would be wrong."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, closing
 from random import Random

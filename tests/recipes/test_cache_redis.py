@@ -1,7 +1,5 @@
 """The cache example with Redis Cluster clients."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Nodes of a cache: each key is served by one of them, whoever joins, leaves or is cut off."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, aclosing
 

@@ -1,7 +1,5 @@
 """`Schedule(cron=…, timezone=…)`."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from datetime import datetime

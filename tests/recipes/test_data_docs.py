@@ -1,7 +1,5 @@
 """The fragments and procedures in docs/data work. The tutorials have their own tests."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

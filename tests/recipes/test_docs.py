@@ -1,7 +1,5 @@
 """The examples on the page of recipes run, each on a directory."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

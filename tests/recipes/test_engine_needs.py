@@ -1,7 +1,5 @@
 """A recipe with data refuses an engine that cannot carry it, and says what to do."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """Clients of a cache find the node that has a key, whatever happens to the nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 

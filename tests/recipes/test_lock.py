@@ -1,7 +1,5 @@
 """A lock is an election with a name of its own, held for one piece of work."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path

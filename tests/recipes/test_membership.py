@@ -1,7 +1,5 @@
 """Members are read at one revision, and watchers get the difference between two reads."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Three nodes with copies of their own, a coordinator that is late, and chance: is every acknowledged record with the next leader?"""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

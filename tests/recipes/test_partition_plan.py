@@ -1,7 +1,5 @@
 """Each partition is led by a replica that has every acknowledged record, in an epoch of its own."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

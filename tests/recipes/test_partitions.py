@@ -1,7 +1,5 @@
 """Nodes with partitions of their own: each partition has one leader in an epoch, whoever is killed, cut off or back."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, aclosing
 

@@ -1,7 +1,5 @@
 """The same recipes on three voters of a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, aclosing

@@ -1,7 +1,5 @@
 """All nodes of a ring follow one view, whichever node coordinates."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import AsyncExitStack, aclosing

@@ -1,7 +1,5 @@
 """Each tick is done once, whichever process leads or dies."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Sequence

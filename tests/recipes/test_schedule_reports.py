@@ -1,7 +1,5 @@
 """A schedule reports each run that it skips or interrupts, and a long run holds up only its own schedule."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

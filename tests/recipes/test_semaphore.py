@@ -1,7 +1,5 @@
 """A semaphore has never more than n holders, each in its own slot, and no slot stays free while a process waits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncGenerator

@@ -1,7 +1,5 @@
 """The semaphore between real processes that are killed."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

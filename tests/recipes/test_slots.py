@@ -1,7 +1,5 @@
 """No slot of a cache ever has two owners, and no old value is served."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

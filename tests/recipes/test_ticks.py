@@ -1,7 +1,5 @@
 """Which tick is due, as a pure computation."""
 
-from __future__ import annotations
-
 import math
 from datetime import timedelta
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The view of a ring: every node computes the same owner, and few keys move."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

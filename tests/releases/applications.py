@@ -1,7 +1,5 @@
 """The stored data that 0.7.0 added, using only the API of that release."""
 
-from __future__ import annotations
-
 from tests.releases import clients
 from tests.releases.quoting import Quoting
 

@@ -1,7 +1,5 @@
 """Writes the archives of fixtures, without the identity of the machine that records them."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import tarfile

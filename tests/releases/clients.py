@@ -1,7 +1,5 @@
 """The stored data that 0.6.0 added, using only the API of that release."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Writes and reads the stored data that 0.5.0 added, using only the API of that release."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import shutil

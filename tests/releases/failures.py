@@ -1,7 +1,5 @@
 """Writes and reads what 0.4.0 began to store about failed work and dead processes, using only its API."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Writes and reads the stored data that 0.3.0 added, using only the API of that release."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import aclosing, suppress

@@ -1,7 +1,5 @@
 """Steps with the marks of waiters and of overdue sessions, for a worker of any release since 0.6.0."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from contextlib import aclosing

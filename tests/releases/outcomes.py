@@ -1,7 +1,5 @@
 """Writes and reads the outcomes of runs, which 0.8.0 added, using only the API of that release."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Runs the imported release's commands."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from contextlib import redirect_stdout

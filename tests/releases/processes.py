@@ -1,7 +1,5 @@
 """Processes of any release: voters, and a worker that runs the functions of this package on request."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

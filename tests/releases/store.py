@@ -3,8 +3,6 @@
 `record.py` runs it with that release's source. `contents.json` in it says what was written.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -5,8 +5,6 @@ any, and leaves the server's data there afterwards. `env` selects the release of
 MySQL and Redis are dumped logically, so that the fixtures load into every server version.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import asynccontextmanager, closing

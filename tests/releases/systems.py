@@ -3,8 +3,6 @@
 The `start_*` functions are for a worker, and what they start runs until the worker stops.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

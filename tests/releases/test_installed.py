@@ -1,7 +1,5 @@
 """Installed from a wheel, a source archive and a git address into an empty environment elsewhere, everything is there."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """APScheduler's default job ids are stored data. If an argument is a client or a lock, they are a digest of its pickle."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

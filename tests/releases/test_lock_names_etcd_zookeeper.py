@@ -1,7 +1,5 @@
 """A lock name on etcd and ZooKeeper is shared with the previous release, although its bookkeeping is removed."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Running clients of the previous release and of this one, while the nodes are upgraded, moved and rolled back."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import AsyncExitStack

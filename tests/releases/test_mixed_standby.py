@@ -1,7 +1,5 @@
 """This release and the previous one open each other's journals, while clients of both send commands."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 
 import pytest

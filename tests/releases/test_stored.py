@@ -1,7 +1,5 @@
 """What earlier releases stored on disks opens whole: nothing is lost, and tokens go on rising (`store.py` wrote it)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

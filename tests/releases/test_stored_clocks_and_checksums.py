@@ -1,7 +1,5 @@
 """The sequences that use the clock and the checksums of outputs, of each release since 0.6.0, are still read."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.errors import StateDiverged

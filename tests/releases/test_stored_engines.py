@@ -1,7 +1,5 @@
 """The data that each release left on each engine is read back whole, and tokens keep rising."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.errors import InvalidInput, Overloaded

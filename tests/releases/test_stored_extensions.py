@@ -1,7 +1,5 @@
 """What each release since 0.5.0 stored for shards, bumps, restores, one-off jobs and evictions is still read."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from urllib.parse import urlsplit

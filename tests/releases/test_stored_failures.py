@@ -1,7 +1,5 @@
 """What each release since 0.4.0 stored about failed work, drained hosts and dead processes is still read."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Recipes open the directories and cells in the formats that were introduced after 0.2.0."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.errors import Compacted

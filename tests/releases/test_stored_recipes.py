@@ -1,7 +1,5 @@
 """Recipes and integrations continue from the journals and cells that each release wrote."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.errors import StaleToken

@@ -1,7 +1,5 @@
 """The snapshot that a standby of each release since 0.7.0 took at its stop is still read."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.errors import StateDiverged

@@ -1,7 +1,5 @@
 """Elections and basic recipes, using only the API of 0.1.0 so that every release can run them."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from contextlib import AsyncExitStack, ExitStack, aclosing, suppress

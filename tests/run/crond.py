@@ -4,8 +4,6 @@ Each input line is a JSON list: the clock's offset, a path, and the arguments. T
 Output goes to PATH.log and the exit code to PATH.code.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Starts `incumbent run` as users do, on one engine for all "hosts" of a test, and looks at what its process tree does."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

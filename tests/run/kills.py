@@ -6,8 +6,6 @@ Three hosts share an election. Each program starts a daemon that leaves its sess
 every few milliseconds. Two tokens whose times overlap are two leaders.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -1,7 +1,5 @@
 """A host whose helpers or engine are missing recovers, or says why it cannot run the program."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """`incumbent run`: what COMMAND gets, and what its end becomes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

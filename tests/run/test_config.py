@@ -1,7 +1,5 @@
 """`incumbent run --config`: several elections, each with its own fate."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -5,8 +5,6 @@ A period is a step of the hosts' wall clocks; only leases take real time. For a 
     INCUMBENT_TEST_PERIODS=100 pytest -s tests/run/test_crontab.py
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """`incumbent run` whose engine does not answer any more, as on a host that is cut off."""
 
-from __future__ import annotations
-
 import signal
 import time
 from pathlib import Path

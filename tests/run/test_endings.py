@@ -1,7 +1,5 @@
 """`incumbent run`: however leadership ends, the whole process tree is dead before another host begins."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """examples/huey_schedule.py sends a minute's task once, even if the leader dies in that minute."""
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """Random kills and stops of leaders: never two at once. `python -m tests.run.kills` does more of them."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`incumbent run` reports a run that no host starts, and can limit how long a run takes."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 

@@ -1,7 +1,5 @@
 """The rule of `incumbent run --once-per`, in simulated time. `test_crontab.py` runs the real command."""
 
-from __future__ import annotations
-
 import random
 from datetime import datetime, timedelta
 from itertools import pairwise

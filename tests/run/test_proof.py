@@ -1,7 +1,5 @@
 """`incumbent run`: the election is free early only when the whole process tree is proven dead. Else the TTL decides."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

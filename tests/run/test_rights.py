@@ -1,7 +1,5 @@
 """`incumbent run` for a user without rights: no cgroup, and no power over the processes of others."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`incumbent run` as a service: restarts, standby, health, pages, and what systemd hears."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

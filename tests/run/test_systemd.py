@@ -1,7 +1,5 @@
 """The unit file of examples/run, under a systemd of its own."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`incumbent run` in a terminal: COMMAND has it as if it had been started there itself."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

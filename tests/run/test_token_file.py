@@ -1,7 +1,5 @@
 """The file in which a program finds its fencing token."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import tempfile

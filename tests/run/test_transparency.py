@@ -1,7 +1,5 @@
 """Signals and sockets reach COMMAND as if `incumbent run` were not there."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """`incumbent run`: finding the processes of a tree."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """The tree watchdog and its supervisor read each other's messages, also when one of them stalls."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

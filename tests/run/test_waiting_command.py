@@ -1,7 +1,5 @@
 """The process that becomes COMMAND, before it does."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Somebody on the network who poses as an engine's server: listens on loopback, and keeps what he hears."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """One interface to each kind of node that listens on the network, for test_listeners.py."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import AsyncExitStack, asynccontextmanager, suppress

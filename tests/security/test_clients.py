@@ -1,7 +1,5 @@
 """What a client with a login can and cannot do: SECURITY.md names these tests."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The security tests that every listener must pass. Add a new one to listeners.py."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import asynccontextmanager, closing

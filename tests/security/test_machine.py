@@ -1,7 +1,5 @@
 """What another user of the same machine can and cannot do: SECURITY.md names these tests."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What somebody on the network can and cannot do who has no login: SECURITY.md names these tests."""
 
-from __future__ import annotations
-
 import gc
 import json
 import ssl

@@ -1,7 +1,5 @@
 """Each sentence in the tables of SECURITY.md names the test that shows it, visibly or in an HTML comment."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`incumbent doctor` says of every engine in the same words that a connection beyond this host has no TLS."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

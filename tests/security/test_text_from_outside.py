@@ -3,8 +3,6 @@
 `ODD` is the one list of names; every engine's conformance tries it too (`check_names_never_interact`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

@@ -1,7 +1,5 @@
 """The HTTP face says who leads by the clock at the moment of the question."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Real API servers of Kubernetes before a real etcd: `apiserver/`, built here, which serves Leases and EndpointSlices."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

@@ -1,7 +1,5 @@
 """Debian's Chromium and the axe-core accessibility checker, for the dashboard's tests."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

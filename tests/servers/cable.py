@@ -1,7 +1,5 @@
 """A host of its own for a process: a network namespace on a cable that can be pulled. Needs root; nothing is left behind."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

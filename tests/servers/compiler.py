@@ -1,7 +1,5 @@
 """Builds the small C libraries that tests preload into a process to inject faults."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

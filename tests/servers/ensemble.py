@@ -1,7 +1,5 @@
 """What servers of several members have in common: processes by name, one of which leads."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """etcd: one member or three, on free ports of loopback, of the version that the tests are told to use."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import subprocess

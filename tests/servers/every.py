@@ -1,7 +1,5 @@
 """A URL of every engine, with the servers behind it: real ones, and for Kubernetes the fake."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A server that is many processes, stopped and killed as one, as a machine would be."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

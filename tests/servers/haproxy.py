@@ -1,7 +1,5 @@
 """HAProxy from Debian, with a configuration that the test provides."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

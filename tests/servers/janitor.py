@@ -5,8 +5,6 @@ runs the tasks that were not cancelled, newest first. PR_SET_PDEATHSIG can't rep
 the starting thread ends, is reset by a change of user, and removes no files.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

@@ -7,8 +7,6 @@ is the fake, with lists as slow as in a cluster where others write, too. Says `r
 with the Leases kept), `compact`, `harm SEED` (some of the next answers are lost, late or errors) and `spare`; says `ready` after each.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

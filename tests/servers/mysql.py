@@ -3,8 +3,6 @@
 INCUMBENT_TEST_MYSQL selects a MySQL version on conda-forge, or `mariadb` for Debian's MariaDB.
 """
 
-from __future__ import annotations
-
 import getpass
 import os
 import shutil

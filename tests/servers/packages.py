@@ -4,8 +4,6 @@ They come from Debian, conda-forge, PyPI, Maven or their Go source. Nothing is i
 root is not needed. Each test target fills the cache before its tests start.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

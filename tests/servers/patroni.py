@@ -1,7 +1,5 @@
 """Two PostgreSQL servers under Patroni, with etcd, behind an HAProxy that follows Patroni's health checks."""
 
-from __future__ import annotations
-
 import json
 import time
 import urllib.request

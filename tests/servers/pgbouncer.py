@@ -1,7 +1,5 @@
 """PgBouncer in front of a PostgreSQL, pooling by transaction."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 INCUMBENT_TEST_POSTGRES selects it: 15 (Debian's), or a version on conda-forge, such as 18.6.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import signal

@@ -3,8 +3,6 @@
 Test servers have no passwords, so they may listen only on loopback or on a link that the test has created.
 """
 
-from __future__ import annotations
-
 import struct
 import subprocess
 import sys

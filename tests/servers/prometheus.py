@@ -1,7 +1,5 @@
 """Debian's Prometheus server and promtool."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -3,8 +3,6 @@
 INCUMBENT_TEST_REDIS selects it: 7 (Debian's), or a version on conda-forge, such as 8.8.0 or valkey-9.1.0.
 """
 
-from __future__ import annotations
-
 import shutil
 import signal
 import socket

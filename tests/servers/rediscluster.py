@@ -1,7 +1,5 @@
 """A Redis Cluster, by default of three nodes, between which slots are moved as `redis-cli --cluster reshard` does it."""
 
-from __future__ import annotations
-
 import time
 from binascii import crc_hqx
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A Redis primary and its replica, monitored by Sentinel processes that start no failover until a test asks for one."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -3,8 +3,6 @@
 Everything is made here and goes with `close`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Stall the disk of a server that a test started. Go calls the kernel directly, so a preloaded library won't do."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test servers listen only where they should, and leave nothing behind."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The servers that tests and benchmarks stand on start, answer, fail over and go."""
 
-from __future__ import annotations
-
 import base64
 import signal
 from pathlib import Path

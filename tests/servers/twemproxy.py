@@ -1,7 +1,5 @@
 """twemproxy from Debian, in front of one Redis server."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager

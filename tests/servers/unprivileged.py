@@ -1,7 +1,5 @@
 """Servers that refuse to run as root: they get another user, and a directory that is theirs."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

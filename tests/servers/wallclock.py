@@ -1,7 +1,5 @@
 """A wall clock of a server's own, which can be stepped while it runs. Needs no root, only a C compiler."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

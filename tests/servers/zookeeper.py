@@ -3,8 +3,6 @@
 3.8.0 comes from Debian, and the others from Maven. It runs on this machine's Java, or else on conda-forge's.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

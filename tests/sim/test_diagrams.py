@@ -1,7 +1,5 @@
 """Runs of the simulator are drawn as they happened."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from xml.etree import ElementTree as ET
 

@@ -1,7 +1,5 @@
 """The explorer sees every world within its bounds, and finds what random seeds do not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

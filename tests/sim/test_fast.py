@@ -3,8 +3,6 @@
 A failing seed prints the command that replays it. ``make soak`` runs a hundred thousand of them.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,8 +1,6 @@
 """Partial connectivity: if one node has links in both directions with a quorum, a leader is possible (dissertation 9.6 and 6.2;
 the chained cases that remain are those of OmniPaxos)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from itertools import combinations, permutations

@@ -1,7 +1,5 @@
 """Narrow links in a simulated world: large messages take long, and no leader loses its leadership for that."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

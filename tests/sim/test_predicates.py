@@ -1,7 +1,5 @@
 """Every predicate is shown a history that breaks it, told and not lived, and the good one beside it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Every predicate that looks into Multi-Paxos or ZAB is shown a history that breaks it, and the good one beside it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import cast
 

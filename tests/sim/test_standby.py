@@ -1,7 +1,5 @@
 """The gear with a standby: its replicas are led by real elections, in a world where everything fails."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Each story gives the trace in its file, and a story with another trace or with an error is reported."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The whole gear: the real driver, engine and leadership code, under the same faults and judges."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -4,8 +4,6 @@ Each trial is a forked process that loads a log, persists the same records and s
 armed below Python. The log is then opened again without it and judged. Prints the trials as JSON.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import json

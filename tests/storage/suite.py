@@ -3,8 +3,6 @@
 The real disk runs it in test_log.py, the simulated one in test_simulated.py.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 from dataclasses import replace

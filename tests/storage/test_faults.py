@@ -1,7 +1,5 @@
 """Kills and errors at every call that changes the disk, made below Python by a library that is loaded first."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

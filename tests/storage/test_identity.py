@@ -1,7 +1,5 @@
 """A data directory belongs to one cluster, one node and one disk, and says so before anything is written."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The log on a real file: the storage suite, then everything that a crash, a bad disk or a bad hand can do to it."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -5,8 +5,6 @@ cut (it goes). A life may be as short as half a start, so cutting a torn tail is
 rolling, sealing and deleting are met; snapshots come whole and in pieces.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

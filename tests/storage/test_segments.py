@@ -1,7 +1,5 @@
 """The log in many files: rolling, deleting, and everything that can be missing."""
 
-from __future__ import annotations
-
 import tracemalloc
 from pathlib import Path
 from random import Random

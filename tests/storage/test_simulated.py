@@ -1,7 +1,5 @@
 """The simulated disk does what the real one does."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Snapshots as files: what was written is what is read, in whatever parts; what is damaged is refused."""
 
-from __future__ import annotations
-
 import zlib
 from pathlib import Path
 from random import Random

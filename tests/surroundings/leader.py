@@ -3,8 +3,6 @@
 Run in a program of its own, which has this folder on its path. Says how far it is in the file that $OUT names.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

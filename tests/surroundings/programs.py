@@ -1,7 +1,5 @@
 """The surroundings: how each begins `leader.lead`, and what it needs."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The files of the deployment and framework pages: units, a manifest, and servers whose workers lead."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The deployment files and the Django project in examples/, as far as they can be run without containers."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

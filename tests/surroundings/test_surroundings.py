@@ -1,7 +1,5 @@
 """The same small leader in every surrounding that people use: elected, renewed, lost in time, left, and the process ends."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

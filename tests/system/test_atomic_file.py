@@ -1,7 +1,5 @@
 """A file is replaced as a whole or not at all, and the error says which."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

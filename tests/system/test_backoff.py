@@ -1,7 +1,5 @@
 """Backoff doubles up to its bound, and uses its random generator predictably."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

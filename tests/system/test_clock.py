@@ -1,7 +1,5 @@
 """The clock counts suspend, and the deadline thread acts on it whatever the event loop does."""
 
-from __future__ import annotations
-
 import os
 import queue
 import subprocess

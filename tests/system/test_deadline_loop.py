@@ -1,7 +1,5 @@
 """The watchdogs' wait: the order of its steps, and what ends it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """An engine belongs to the process that created it."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

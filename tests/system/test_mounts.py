@@ -1,7 +1,5 @@
 """Which directories pass for a local disk."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A lock that ends with a process's memory: not before it, and not after it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

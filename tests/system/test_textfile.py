@@ -1,7 +1,5 @@
 """Files as people save them are read as they are meant, or the message names the cause."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

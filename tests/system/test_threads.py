@@ -1,7 +1,5 @@
 """An executor that goes on after the main thread has ended."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -4,8 +4,6 @@ a real one where there is one: so the fake is as strict as that.
 What is saved from an answer, under a name, is what later requests change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final

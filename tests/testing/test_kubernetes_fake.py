@@ -1,7 +1,5 @@
 """The fake of the Lease API is as strict as the real one: each rule is broken once, over real HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The fake of the Lease API gives the real one's answers. With INCUMBENT_TEST_KUBERNETES=1.37 the same list is held to that one."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import AsyncIterator
 from typing import Any

@@ -4,8 +4,6 @@ Without an engine it hurts three voters of our own cluster; with one, the server
 `partitions` hurts the brokers of the small Kafka, on one engine after the other.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

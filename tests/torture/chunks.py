@@ -4,8 +4,6 @@ again goes on where it was.
 Each chunk is a file below a directory named for the source that it ran on, so that a clean run is one of the code that is there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """What clients do and see while everything goes wrong, in the words of the judges."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Without root they share the network and the file system. `close` removes everything.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

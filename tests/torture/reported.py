@@ -1,7 +1,5 @@
 """Reads an election's history during a fault-injection run, and compares it with what really happened."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One run: faults in turn, clients and candidates meanwhile, and what the judges say."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """A replica of a fault-injection run: ``python -m tests.torture.standby_replica URL NODE HOST:PORT DIRECTORY``."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

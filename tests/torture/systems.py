@@ -5,8 +5,6 @@ all the time, and the example's own judge reads what they and the nodes saw. Ser
 fault, and the memory of a node that is never restarted must stay flat.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

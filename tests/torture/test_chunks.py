@@ -1,7 +1,5 @@
 """A long run consists of chunks that are stored. A chunk with a failure is reported with the command that repeats it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

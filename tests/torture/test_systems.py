@@ -1,7 +1,5 @@
 """A slice of the examples' failure runs. `make torture ARGS="--system ring"` is the whole."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.torture.partitions.servers import SERVERS

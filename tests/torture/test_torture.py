@@ -1,7 +1,5 @@
 """A slice of the torture run. `make torture` is the whole."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

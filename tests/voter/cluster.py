@@ -1,7 +1,5 @@
 """Real voters in one process: real sockets on loopback, real logs, real clocks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -4,8 +4,6 @@ silent   a thousand connections in all, half of which say a byte now and then; e
 greedy   a client without rights: connections, watches, sessions of an hour and cells, until it is refused, and then again
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sys

@@ -4,8 +4,6 @@ It speaks wire versions 3 and 4, says more in its hello than this release knows,
 those. What it changes, it changes before anything has imported it.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from incumbent.kv import api

@@ -1,7 +1,5 @@
 """``incumbent serve`` as real processes on loopback, and ``incumbent cluster`` beside them."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

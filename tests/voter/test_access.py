@@ -1,7 +1,5 @@
 """Rules of access: every decision on its own, and through real sockets with certificates and with secrets."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Calls: bounded and pipelined on the answering side, honest about the unknown on the asking side."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Strangers take all that they can get, and members notice nothing (P77)."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import subprocess

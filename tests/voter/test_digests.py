@@ -1,7 +1,5 @@
 """Real voters tell each other the digests of their states, and the one that differs stops."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import replace

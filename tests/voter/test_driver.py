@@ -1,7 +1,5 @@
 """The driver: the order of things, group commit, and what happens at the first error. A real node and a real log."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """Connections that a balancer has silently forgotten are replaced, between voters and by clients."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import replace

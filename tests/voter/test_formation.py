@@ -1,7 +1,5 @@
 """Formation: the whole truth table of who may speak, and of when a cluster comes to be."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

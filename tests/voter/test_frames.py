@@ -1,7 +1,5 @@
 """Frames: what is written is read back, and nothing else gets in."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

@@ -1,7 +1,5 @@
 """Who reads what: the lowest of all members, each heard over a live connection."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import msgspec

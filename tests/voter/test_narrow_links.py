@@ -1,7 +1,5 @@
 """Real voters on links that carry little: what is large takes its time, and nobody else waits for it."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

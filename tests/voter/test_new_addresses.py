@@ -1,7 +1,5 @@
 """Running clients find voters that were added, or replaced at another address."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import asynccontextmanager

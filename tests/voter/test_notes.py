@@ -1,7 +1,5 @@
 """Notes: kept in a bounded ring, logged at a bounded rate, and the log says what it leaves out."""
 
-from __future__ import annotations
-
 import inspect
 import logging
 import re

@@ -1,7 +1,5 @@
 """A cluster as an operator has it: `incumbent serve` and `incumbent cluster`, real processes on real disks."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Which of its endpoints an operator believes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Real voters of another protocol than the first: its name guards the disk and the connections."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

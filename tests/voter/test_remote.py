@@ -1,7 +1,5 @@
 """Clients without a voter: they find the cluster, follow it, and none of them can disturb it."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import deque

@@ -1,7 +1,5 @@
 """A client's secret goes to voters alone."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator

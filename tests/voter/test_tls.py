@@ -1,7 +1,5 @@
 """Mutual TLS on real sockets: who gets in, who does not and what both sides are told, and certificates that are replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """The network of a voter on real sockets: hellos, messages, deaths, strangers. No Raft here."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

@@ -1,7 +1,5 @@
 """A cluster that is restarted or upgraded node by node, as operators do it, under writes that never stop."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sys

@@ -1,7 +1,5 @@
 """Three real voters: forming, electing, committing, dying, coming back, and refusing those who do not belong."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Watches: no gap, merged, bounded, and never silent at the end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Voters and clients of releases up to 0.3.0 are rejected, and learn the wire versions of both sides."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

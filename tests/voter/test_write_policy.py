@@ -1,7 +1,5 @@
 """Where a write is made."""
 
-from __future__ import annotations
-
 from incumbent.consensus.api import DurableRecord, LogEntry
 from incumbent.ids import Index, Term
 from incumbent.voter.loop.write_policy import (

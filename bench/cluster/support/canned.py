@@ -3,8 +3,6 @@
 So the driver costs as little of the two cores as the rival's does, and the nodes are what is measured.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Each sample has a new cluster with default settings, and is the time until the next acknowledged write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """The workload of Celery beat, with a broker in memory."""
 
-from __future__ import annotations
-
 import threading
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The steps that several workloads share."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections.abc import AsyncIterator, Coroutine, Iterable

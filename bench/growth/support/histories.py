@@ -1,7 +1,5 @@
 """The workloads of ``incumbent check``."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

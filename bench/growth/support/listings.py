@@ -1,7 +1,5 @@
 """The workloads of ``incumbent list`` and the dashboard."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from typing import Final
 

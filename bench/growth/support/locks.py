@@ -1,7 +1,5 @@
 """The workloads of locks and semaphores."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """The workloads of partition logs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from bench.growth.support.replicas import NAME, replicas

@@ -1,7 +1,5 @@
 """Reads the CPU time and peak memory of a tree of processes from Linux."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import time

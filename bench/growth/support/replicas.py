@@ -4,8 +4,6 @@ As a program, this is one replica: ``python -m … URL DIRECTORY NODE ADDRESS [P
 healthy, and stops at the end of its input.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The workloads of `Ring` and `CacheRing`. Each node has its own connection."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import aclosing, asynccontextmanager

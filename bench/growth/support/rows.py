@@ -1,7 +1,5 @@
 """What is measured, and how two measurements are compared."""
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from bench.support.report import percentile

@@ -1,7 +1,5 @@
 """The workloads of `Schedule` and ``incumbent run --once-per``."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

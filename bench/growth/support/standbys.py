@@ -1,7 +1,5 @@
 """The workloads of standbys."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final

@@ -4,8 +4,6 @@ A workload is a function, async or not, that takes a `Trial`. It sets up its siz
 reports its operations with `count`. The parent process has started the engine, so all its descendants are measured.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

@@ -1,7 +1,5 @@
 """The client processes of `bench.locks.suite`, and the work that they do with a lock."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os

@@ -8,8 +8,6 @@ listen as idle workers do.
 CPU times are for each lock, and include all routine traffic. Every measurement has a new server.
 """
 
-from __future__ import annotations
-
 import math
 import resource
 import socket

@@ -3,8 +3,6 @@
 python -m bench.locks.support.rates ENGINE URL PACED BURST DELAY_S
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

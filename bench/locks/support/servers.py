@@ -1,7 +1,5 @@
 """The servers of `bench.locks.suite`, and the CPU time that they and their clients use."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The part of `bench.locks.suite` that measures how an old snapshot, such as that of `pg_dump`, slows locks on PostgreSQL. It needs Linux."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

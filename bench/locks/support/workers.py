@@ -1,7 +1,5 @@
 """One process of a fleet of `bench.locks.support.fleet_parts`: workers that each lock another order, and work under the lock."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

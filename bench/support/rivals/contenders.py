@@ -7,8 +7,6 @@ acquires and lets go for so long and prints how often. Moments are seconds of th
 holds a session renews it all the while, as its library does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sys

@@ -5,8 +5,6 @@ answers, and so does an election: these run in Python, over grpc.aio with messag
 an election does is done: put under a lease if it is not there, look who is first, watch the one right before, delete.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import os

@@ -3,8 +3,6 @@
 A survivor is asked anew every 10 ms, whatever became of the attempts before: one that was passed on to a dead leader is lost.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import signal

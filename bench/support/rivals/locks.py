@@ -4,8 +4,6 @@ Each class takes the engine's URL. Its `hold(name, timeout_s)` makes a context m
 the lock stays taken. No baseline renews its lock. Only ours may be shared between threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Redis with one replica and three Sentinels: how long after the primary's death the other one takes writes."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ The key lies in etcd, so that this rival has the same engine as `incumbent run`.
 wait for 15 s more after a session has expired.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from typing import Final

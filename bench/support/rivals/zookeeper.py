@@ -5,8 +5,6 @@ eight connections with as many requests in flight as wanted and no threads.
 Elections are the recipe: an ephemeral sequential node, who is first leads, who is not watches the one right before.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -3,8 +3,6 @@
 Arguments: URL, NODE, HOST:PORT, DIRECTORY, PARTITIONS, TTL.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

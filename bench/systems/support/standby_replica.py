@@ -1,7 +1,5 @@
 """A replica with a slow dump, for `bench.systems.standby --slow-dump`. It also runs on the previous release."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import sys

@@ -1,7 +1,5 @@
 """The nodes and clients of `bench.systems.releases`. Each runs in a worker process, on the API of 0.5.0."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

@@ -4,8 +4,6 @@ Times are nanoseconds of one host's clock, which also counts while the host is s
 can be sorted by time.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ deadline, whichever comes first. The deadline counts because a stopped process c
 not lead after it.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -24,8 +24,6 @@ changing the verdict:
 - A value that a read still has to see is not overwritten if no operation is left that could write it again.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A model is a specification: a first state, and `step`. For an operation and its 
 if a single copy could not have answered so. All states, inputs and outputs must be immutable and hashable.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Hashable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ because the election may then need a whole failover again. Time without a candid
 otherwise clients that each live for less than the bound could fail for ever without breaking the rule.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Each command has a module or a folder here. A folder's `__init__.py` has the opt
 slow, because `--help` and shell completion load all of them. Its `command.py` is imported when the command runs.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -1,7 +1,5 @@
 """``incumbent completion SHELL``: print a script for the shell; it asks this command again for what can follow."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator, Sequence
 from typing import Final

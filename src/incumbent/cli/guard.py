@@ -1,7 +1,5 @@
 """`incumbent guard`: runs the sidecar until it is told to stop."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

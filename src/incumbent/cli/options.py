@@ -1,7 +1,5 @@
 """The options that several commands share. It imports nothing slow, because `--help` needs it."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The help of ``incumbent simulate``. Its options and code are in `sim/`, which also runs by itself."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.cli.options import CliCommand

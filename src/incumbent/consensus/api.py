@@ -26,8 +26,6 @@ The driver's duties:
 tests/consensus/stranger.py is a complete driver in one process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The state of the replicated machine as the protocol sees it: bytes that may stay on the disk. PURE."""
 
-from __future__ import annotations
-
 import zlib
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol

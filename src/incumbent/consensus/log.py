@@ -12,8 +12,6 @@ not need the snapshot. `take_unstable` gives what must be written next, and `sta
 term 4. Then the end of the first write says nothing about the new entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from incumbent.consensus.api import CommittedEntry, LogEntry

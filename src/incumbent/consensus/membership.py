@@ -14,8 +14,6 @@ A removed voter must keep running until the change is complete, because the old 
 responds to vote requests, because it may have been promoted without knowing it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The output of steps, until `ready()` takes it. Shared by all protocols. PURE."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from incumbent.consensus.api import (

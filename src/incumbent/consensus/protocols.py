@@ -3,8 +3,6 @@
 A protocol is imported when it is first used.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Final, cast
 

@@ -4,8 +4,6 @@ The protocol asks two questions. How far has a quorum come: an index that it sto
 it was heard? And how did a vote end? In a joint membership a quorum is a majority of each half (Raft section 6).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import Enum, auto
 

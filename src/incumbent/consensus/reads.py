@@ -10,8 +10,6 @@ Every heartbeat also carries the time at which it was sent. So an answer proves 
 (`led_ns`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Final

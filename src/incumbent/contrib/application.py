@@ -10,8 +10,6 @@ The description is part of the candidate's value, which is a JSON object:
 Release 0.2.0 publishes nothing, and each release ignores the keys that it doesn't know.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ settings are all strings never imports incumbent outside its beat. So this modul
 ``celery.commands``, which the ``celery`` command imports in every process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ merged. So 0 means "none", and a process moves its next runs to another series w
 rule then ignores them for as long as there is a leader, whichever release that runs.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Callable, Collection, Mapping

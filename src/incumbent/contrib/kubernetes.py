@@ -10,8 +10,6 @@ The leader writes its address and fencing token into an EndpointSlice, so a part
 take the traffic back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import os

@@ -1,7 +1,5 @@
 """The background task of a lifespan. Stopping it lets a scheduled job finish, and any work that has asked for the notice."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator, Callable, Coroutine

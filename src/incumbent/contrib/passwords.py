@@ -1,7 +1,5 @@
 """Hides the engine's password in the values that a framework shows in its reports."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

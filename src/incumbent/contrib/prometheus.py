@@ -7,8 +7,6 @@ Call `instrument` at start-up, before the first campaign::
     instrument()
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

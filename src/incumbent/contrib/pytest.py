@@ -11,8 +11,6 @@ It works for both blocking and async code::
             work(term)  # must notice the loss
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -7,8 +7,6 @@ dead process blocks nothing.
 The group is `semaphore/ELECTION/running-jobs`. Releases before 0.5.0 ignore it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

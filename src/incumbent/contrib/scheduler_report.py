@@ -1,7 +1,5 @@
 """Works out for metrics when each job of APScheduler or Celery beat is next due, and which ones run or fail."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping

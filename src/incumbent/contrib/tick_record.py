@@ -24,8 +24,6 @@ Release 0.2.0 only knows the first two keys, and a number in parentheses is the 
 the keys that it doesn't know when it writes the cell, so all but the first two are optional.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -7,8 +7,6 @@ The cell is a JSON object with the latest reports, oldest first. Each key is a t
 `UnstartedTick` as an array. A report only describes its own term, so it stays true however late or often it is read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The dashboard's HTTP routes: the page, its event stream, and the operations."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus

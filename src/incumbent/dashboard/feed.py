@@ -1,7 +1,5 @@
 """Builds the stream of server-sent events for each viewer. Viewers of the same view share its encoding."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence

@@ -5,8 +5,6 @@ through all of them at a fixed rate. The sweep finds what is not announced, such
 A fourth finds out whether the engine waits after a loss of data, when there may be no group to show that.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Sequence

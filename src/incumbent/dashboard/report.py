@@ -1,7 +1,5 @@
 """Renders a recorded history as one HTML file, with the dashboard's timeline. Needs no web framework."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Decides which requests reach the dashboard, and sets the headers that protect its page."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Checks where and for whom the dashboard may listen, and runs it on uvicorn."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -1,7 +1,5 @@
 """Turns the records of an election's history into the terms that the timeline draws."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from incumbent.leadership.reports.explanation import describe_end

@@ -1,7 +1,5 @@
 """Ports for processes that must know each other's addresses before they listen, and keep them across restarts."""
 
-from __future__ import annotations
-
 import random
 import socket
 from typing import Final

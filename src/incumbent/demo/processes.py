@@ -3,8 +3,6 @@
 python -m incumbent.demo.processes PARENT MODULE ARGUMENT …      runs a module that ends with its parent
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Limits the steps of a demo, so that it reports an overloaded machine instead of hanging."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncGenerator, Callable

@@ -11,8 +11,6 @@ recognize a retry.
 `incumbent.testing` checks an engine against this protocol, and `Guarantees` declares how engines differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeAlias, runtime_checkable

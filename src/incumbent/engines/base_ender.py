@@ -1,7 +1,5 @@
 """The retry loop and the cached client that the built-in engines' enders share."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import ClassVar, Generic, TypeVar
 

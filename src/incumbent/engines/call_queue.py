@@ -2,8 +2,6 @@
 
 # ruff: noqa: SLF001  - a turn is part of its queue
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import Final

@@ -1,7 +1,5 @@
 """Checks the arguments of every method of an engine before the engine sees them: all engines refuse the same input in the same words."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import wraps
 from typing import Any, Final, TypeVar

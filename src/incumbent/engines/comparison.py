@@ -4,8 +4,6 @@ An engine collects signs from each server, such as a cluster's ID or the trial s
 share a sign belong together. A server without signs proves nothing, so it is never blamed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Set
 from typing import Final, TypeAlias, TypeVar
 

@@ -6,8 +6,6 @@
     yourengine/operator.py   async def bump(url: str) -> int      raises the incarnation, and returns the new one
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum

@@ -24,8 +24,6 @@ A database that stops while it is unused restarts for every caller, so none woul
 first mark is therefore kept through restarts, and counts once it is `FIRST_MARK_LEASES` old.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Generic, NamedTuple, TypeVar
 

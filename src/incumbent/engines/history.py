@@ -3,8 +3,6 @@
 Only a process that has seen the newer data can detect it. For a process that starts later, the fence at the resource protects.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from incumbent.errors import IncarnationChanged

@@ -1,7 +1,5 @@
 """Lets an engine close its connections while nobody uses it, so that a serverless database can suspend."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress

@@ -1,7 +1,5 @@
 """Checks for the arguments of engine calls. Each returns its argument, or raises InvalidInput with the field and the fix. PURE."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 That is not an outage, so callers wait for its end even if they have a timeout. A `Client` reports when it ends instead.
 """
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 from incumbent.errors import EngineError

@@ -1,7 +1,5 @@
 """Stores the marks of `expiry`, and looks in the background for sessions that need one."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

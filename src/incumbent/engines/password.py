@@ -9,8 +9,6 @@
 The guardian is another process, so it can read a file but can't call a function. It gets the password in a session's reference.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Awaitable, Callable

@@ -16,8 +16,6 @@ On PostgreSQL, where each notification wakes every listening backend, a join is 
 already has a waiter. The holder only needs to know that there is one, and waiters only depend on the members in front.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

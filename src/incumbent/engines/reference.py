@@ -4,8 +4,6 @@ Every reference is a prefix that names the engine and a version, and a body. `Pa
 `Reference` a session's id and the URL of its server.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import ClassVar, Final, Self

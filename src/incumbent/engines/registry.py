@@ -9,8 +9,6 @@ Built-in engines split `connect` into ``read_settings(url)``, ``check_driver(set
 Those in `WITH_PASSWORDS` also accept ``read_settings(url, password_function)``: see `password`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, fields, is_dataclass, replace

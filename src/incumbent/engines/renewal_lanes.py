@@ -5,8 +5,6 @@ server, the long lease may not be able to open another. So that request continue
 busy, the short lease uses one of its own. That also saves it if the shared one hangs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """Adapts an engine to the guarantees in ``require=``, before `registry.connect` checks that it has them."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeGuard, TypeVar

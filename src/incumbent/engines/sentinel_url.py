@@ -1,7 +1,5 @@
 """Rewrites other libraries' URLs for Redis Sentinel as ``redis://sentinel,sentinel/db?master_name=NAME``."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import unquote

@@ -5,8 +5,6 @@ one's data shows which is current. A client compares the servers for its first c
 failure, an idle time, a restart or a change of hosts. Open connections are never checked, so a leader pays nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Hashable
 from contextvars import Context

@@ -1,7 +1,5 @@
 """Rewrites the URLs of redis-py and Celery for a Unix socket as ``redis://%2Fpath%2Fto%2Fredis.sock?db=0``."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import quote, unquote

@@ -1,7 +1,5 @@
 """The TLS options of a URL, and the context with which an engine's client checks its server."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """`Engine.stand`, and the cell of a claim, in several round trips: for engines that cannot do them in one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from incumbent.engines.api import Claimed, Engine, Member, Session, Waiting

@@ -1,7 +1,5 @@
 """Parses engine URLs, ``scheme://host:port,host:port/path?option=value``, and shows them without their secrets."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Mapping

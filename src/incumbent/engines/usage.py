@@ -1,7 +1,5 @@
 """Finds out whether an engine has any elections, so that a command can point out a URL that leads to an empty place."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 from typing import Final

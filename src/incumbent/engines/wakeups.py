@@ -8,8 +8,6 @@ Only the first member can lead, so a late or lost wake-up costs time but not saf
 channel, and so does a waiter behind a member of an earlier release. That one counts the notifications before it claims again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter

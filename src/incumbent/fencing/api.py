@@ -7,8 +7,6 @@ A fence stores the highest token that a resource has accepted, and rejects write
         ...  # `sink` depends on the resource, such as a cursor or a file
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """ASGI middleware that rejects requests from a former leader. It requires an asyncio event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Receives an ASGI request's body before the fence is locked, and keeps its response until the lock is released."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Final

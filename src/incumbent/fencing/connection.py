@@ -1,7 +1,5 @@
 """Where an SQL fence gets its connection, and who may use it: one fence at a time, and only in the process that opened it."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import threading

@@ -1,7 +1,5 @@
 """Reads the state of a database connection where PEP 249 has no standard way. Nothing here contacts the server."""
 
-from __future__ import annotations
-
 from typing import Any, Final, Protocol
 
 IDLE: Final = 0

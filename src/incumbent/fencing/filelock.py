@@ -1,7 +1,5 @@
 """A lock between the processes of one host, with a timeout. It ends with its process, and a forked child does not inherit it."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -16,8 +16,6 @@ The lock uses ``flock``, because a process loses its ``fcntl`` locks when it clo
 file.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Reads and writes the state of a file's fence: one JSON object. Tokens are text, because JSON numbers may lose digits (P35)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

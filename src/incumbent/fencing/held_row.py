@@ -1,7 +1,5 @@
 """Rejects a handler's check of the row that its own request has locked, which would wait for ever."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

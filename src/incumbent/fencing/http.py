@@ -4,8 +4,6 @@ The middleware's check is not in one step with what the handler writes. To close
 handler runs (`exclusive`), or else the handler checks the token again in its own transaction.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext

@@ -1,7 +1,5 @@
 """Limits how long a paused or lost writer keeps the fence's row locked, on PostgreSQL and MySQL."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

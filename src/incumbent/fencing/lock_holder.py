@@ -5,8 +5,6 @@ descriptor that SQLite has open: closing any other descriptor of the file would 
 positions belong to SQLite's file format: sqlite.org/lockingv3.html and sqlite.org/walformat.html.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from contextlib import suppress

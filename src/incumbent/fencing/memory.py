@@ -3,8 +3,6 @@
 The threads of one process share it. It ends with the process, so it cannot protect anything that outlives the process.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

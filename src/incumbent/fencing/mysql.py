@@ -6,8 +6,6 @@ is stored in the protected database, in an InnoDB table.
 
 # ruff: noqa: S608 - the table's name is validated, and other values are numbers or hexadecimal literals
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final

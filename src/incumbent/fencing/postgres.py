@@ -4,8 +4,6 @@ It works with any PEP 249 driver, such as psycopg. The highest accepted token is
 database, so it is as durable as the data, shared by all clients, and included in failovers and backups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import closing
 from typing import Any, Final

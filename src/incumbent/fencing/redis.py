@@ -8,8 +8,6 @@ The fence is only as durable as the data. A failover to a lagging replica loses 
 with their tokens.
 """
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 from collections.abc import Callable, Iterator, Sequence

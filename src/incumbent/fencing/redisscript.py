@@ -1,7 +1,5 @@
 """The Lua script that checks a token and writes, and the commands that a write may use."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Records refused writes. Each one shows that a former leader still acted after its term."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ with token 8; then the first one goes on and writes with 7: refused. A fence als
 holders are known (P33). SQL and Lua repeat this rule; one test suite runs against all of them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The common part of the fences for PostgreSQL and MySQL: a server, which any PEP 249 driver can reach and lose."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from contextlib import suppress
 from copy import copy

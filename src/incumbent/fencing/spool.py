@@ -1,7 +1,5 @@
 """Keeps the body of an HTTP request or response, so that the fence's lock is never held while waiting for a client."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator
 from contextlib import suppress

@@ -5,8 +5,6 @@ whether the token was accepted. Other writers wait for that lock, so the check c
 It works on PostgreSQL, and on SQLite 3.35 or newer.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal

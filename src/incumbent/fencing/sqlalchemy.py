@@ -3,8 +3,6 @@
 It stores its tokens as the other fences for those databases do, so they can protect the same data.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import (
     AbstractAsyncContextManager,

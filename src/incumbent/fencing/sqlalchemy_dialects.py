@@ -1,7 +1,5 @@
 """What the SQLAlchemy fence does differently on each database: its check, its limits and the meaning of errors."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ No event follows a commit, so the guard commits in the event that precedes it. S
 nothing to do. Restoring MySQL's idle limit before the commit would let a writer that pauses there keep the lock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The common part of the fences for SQL databases: a transaction that begins with the check."""
 
-from __future__ import annotations
-
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator

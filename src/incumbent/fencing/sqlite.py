@@ -5,8 +5,6 @@ write. The token is stored in the protected database, so it is as durable as the
 and included in backups.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 from collections.abc import Callable

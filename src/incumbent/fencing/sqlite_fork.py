@@ -5,8 +5,6 @@ the child has an open connection of its parent. Example: the parent exits, anoth
 deletes the write-ahead log, to which the child still writes: its writes are lost. The byte positions are as in `lock_holder`.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A lock with a timeout between the threads of one process."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import AbstractContextManager
 from typing import Final

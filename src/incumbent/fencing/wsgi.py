@@ -1,7 +1,5 @@
 """WSGI middleware (PEP 3333) that rejects requests from a former leader."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Receives a WSGI request's body before the fence is locked, and keeps its response until the lock is released."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """The helper process that ends the sessions of a dead process. `supervisor.Guardian` starts it."""
 
-from __future__ import annotations
-
 import signal
 import sys
 

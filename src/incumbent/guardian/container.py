@@ -5,8 +5,6 @@ the first process of a PID namespace exits, the kernel kills all the others, and
 supervisor therefore passes the sidecar a pidfd of that first process, through a socket beside its file.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

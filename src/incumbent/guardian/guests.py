@@ -7,8 +7,6 @@ The helper of a forked process stays as a spare after its last process has gone,
 job. Later children become its guests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

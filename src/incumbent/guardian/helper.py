@@ -1,7 +1,5 @@
 """Start the helper process, exchange messages with it, and notice its end."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

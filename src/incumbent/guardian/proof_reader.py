@@ -1,7 +1,5 @@
 """Reads, in the helper process, whether the process trees of a dead supervisor are dead, too."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Final

@@ -7,8 +7,6 @@ These files are stored data, both for `resume=` and, since release 0.4.0, in a g
 and locks.
 """
 
-from __future__ import annotations
-
 import re
 import stat
 from pathlib import Path

@@ -11,8 +11,6 @@ nothing, and the successor waits for the TTL.
 Once the command "quit" has taken effect, no session is ended, however the process dies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -10,8 +10,6 @@ It reads the files of `saved_sessions`, and waits for their locks. A session is 
 Every other session is left to its TTL.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import ExitStack, asynccontextmanager, suppress

@@ -3,8 +3,6 @@
 If the helper fails, a session still ends after its TTL. So an error here costs time, but not safety.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

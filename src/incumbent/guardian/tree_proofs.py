@@ -8,8 +8,6 @@ Example: tree 1 is said to live, then its supervisor and its watchdog are killed
 is not proven. If its processes are known to be in a cgroup, the helper kills that, and the kernel's word for it is the proof.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from struct import Struct
 from typing import Final

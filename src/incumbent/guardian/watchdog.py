@@ -8,8 +8,6 @@ are read before a deadline is acted on. `watchdog_client.WatchdogClient` starts 
 loop, so little can go wrong in it.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from typing import Final

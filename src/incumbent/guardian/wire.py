@@ -4,8 +4,6 @@ A session's reference is a secret. It travels only here, never in arguments or e
 read.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

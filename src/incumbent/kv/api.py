@@ -8,8 +8,6 @@ A range of keys is (key, end). With end None it is exactly `key`. Otherwise it i
 gives the end of a prefix.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum, StrEnum
 from typing import Final

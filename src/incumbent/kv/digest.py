@@ -7,8 +7,6 @@ The history for watches does not count, because its length differs between nodes
 disks. It does not resist an attacker who constructs collisions, and it misses damage in memory to an item that no command changes.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from typing import Final

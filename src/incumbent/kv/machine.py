@@ -11,8 +11,6 @@ An example, beginning with an empty machine at revision 1:
     delete b           revision 5    it did not exist: nothing changed
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Sequence

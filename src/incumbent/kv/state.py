@@ -4,8 +4,6 @@ A block is its length (4 bytes, little endian) and that many bytes of MessagePac
 the order of their grants, then the keys in ascending order. Equal states give equal bytes.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

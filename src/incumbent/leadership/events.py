@@ -3,8 +3,6 @@
 Each term has exactly one ELECTED, then any number of EXTENDED and JEOPARDY, then exactly one LOST or RELEASED (P24).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum

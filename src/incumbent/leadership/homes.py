@@ -1,7 +1,5 @@
 """Lets one lock, semaphore or data system class work with both kinds of cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Generic, Protocol, TypeIs, TypeVar, cast

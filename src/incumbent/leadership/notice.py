@@ -3,8 +3,6 @@
 Work that has asked for the notice at least once then gets a grace period. Any other work loses its term immediately.
 """
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from contextlib import suppress

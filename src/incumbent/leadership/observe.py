@@ -1,7 +1,5 @@
 """Follows an election without being a candidate."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Final

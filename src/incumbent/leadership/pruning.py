@@ -6,8 +6,6 @@ read again before each write. Recipes keep versions in memory or use them as epo
 unless the caller asks.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from enum import StrEnum

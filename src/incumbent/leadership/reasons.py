@@ -1,7 +1,5 @@
 """PURE. The states of a candidate, and the reasons for which a term ends."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """PURE. The results of operations and hand-overs, with stable codes for programs and the command line."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """A term as its holder sees it: whether it is valid, how long it lasts, and its token."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from types import TracebackType

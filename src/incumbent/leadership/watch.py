@@ -1,7 +1,5 @@
 """Waits for changes of an election's queue, with a bound on silence."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable

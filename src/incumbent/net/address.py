@@ -1,7 +1,5 @@
 """Parses and checks network addresses. PURE."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from ipaddress import IPv6Address, ip_address
 from typing import Final

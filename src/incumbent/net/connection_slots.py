@@ -4,8 +4,6 @@ If newcomers were refused instead, silent connections could block a port for eve
 member uses it. Then the server removes it from the slots, and no newcomer can close it.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

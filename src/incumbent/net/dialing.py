@@ -4,8 +4,6 @@ uvloop lacks asyncio's `happy_eyeballs_delay`. Passing it a connected socket is 
 a cancellation then closes the descriptor twice.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable, Coroutine, Iterable

@@ -1,7 +1,5 @@
 """Decides when a client stops waiting for a connection and raises an error."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Length-prefixed frames: a 4-byte big-endian length, then that many bytes. PURE."""
 
-from __future__ import annotations
-
 from typing import Any, Final, Generic, TypeVar
 
 import msgspec

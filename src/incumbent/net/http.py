@@ -4,8 +4,6 @@ EngineUnavailable: the server cannot have executed it. OutcomeUnknown: it was se
 repeats a request: a repeated update would report a conflict, and hide that the first attempt succeeded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """Takes the connections of other nodes and of clients. The ones that say nothing make room for newcomers."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

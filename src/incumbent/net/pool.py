@@ -4,8 +4,6 @@ The pool never sends or repeats a request. An error from `take` therefore means 
 knows what happened after that.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterator

@@ -3,8 +3,6 @@
 The `volatile-*` policies only evict keys with a TTL. The fence has none, and the engine's scripts restore their sessions.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 EVICTION_FIX: Final = "set its maxmemory-policy to noeviction or a volatile-* policy, or use another server"

@@ -1,7 +1,5 @@
 """Looks up host names on our own threads, and falls back to the last addresses if a lookup fails or is slow."""
 
-from __future__ import annotations
-
 import os
 import socket
 import time

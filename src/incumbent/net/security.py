@@ -1,7 +1,5 @@
 """Distinguishes nodes from clients by their certificates, and recognises TLS settings that cannot work."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ Renewals have a reserved connection. Other calls take turns on one, and open mor
 server accepts no further connection, both use the one that is open, and a renewal goes first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter

@@ -1,7 +1,5 @@
 """TCP options that make a connection notice a host that has vanished."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -4,8 +4,6 @@ A sender waits while its stream `is_slow`. A node also stops taking a client's f
 too many requests in progress. That cannot deadlock, because nobody else stops reading when it cannot write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator

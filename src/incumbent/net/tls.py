@@ -6,8 +6,6 @@ not count. So a client cannot pose as a voter, a voter cannot pose as another on
 access use the names in a client's certificate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -4,8 +4,6 @@ Each request ends exactly once. RequestDone: it was done. RequestRefused: it was
 it again. RequestUnknown: it may have been applied or not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum

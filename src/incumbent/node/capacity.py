@@ -7,8 +7,6 @@ Keys attached to a session (candidates) and permanent keys (cells) each have the
 `stored_bytes_max`. Cells therefore never prevent an election, even on a disk that is already over the limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -8,8 +8,6 @@ more, nobody can tell which state is right. Then the cluster acknowledges nothin
 Witnesses have no state and report none. Learners compare, but do not count.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, NamedTuple
 

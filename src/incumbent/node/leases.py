@@ -30,8 +30,6 @@ holder counts the TTL from there.
   kv/api.py), and such a voter cannot lead from then on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush

@@ -1,7 +1,5 @@
 """What one node holds at most."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final

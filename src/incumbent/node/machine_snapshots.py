@@ -1,7 +1,5 @@
 """The machine's state on its way to a stored snapshot and back, in parts. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

@@ -7,8 +7,6 @@ The driver (voter/loop/driver.py) calls in this order::
 Requests can be made at any time. `advance` and `urgent` return their results, each exactly once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import count
 from random import Random

@@ -1,7 +1,5 @@
 """The requests of one node that have no result yet, by what they wait for. PURE."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

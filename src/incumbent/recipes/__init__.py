@@ -18,8 +18,6 @@ Import them from this package, as in ``from incumbent.recipes import Lock``.
 `Ring` for threads.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """A campaign without a block, for programs that check a flag."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from asyncio import events

@@ -13,8 +13,6 @@ there are two differences:
   or `LeadershipLost` with the reason ``closed`` if it was leading.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from copy import copy
 from datetime import tzinfo

@@ -1,7 +1,5 @@
 """Turns a cron expression and a time zone into the ticks of a schedule."""
 
-from __future__ import annotations
-
 import math
 from datetime import UTC, datetime, tzinfo
 from typing import Final

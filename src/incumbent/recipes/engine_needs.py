@@ -10,8 +10,6 @@
 into one cell has to fit into the engine's: 256 KiB or more, so this matters for long names alone.
 """
 
-from __future__ import annotations
-
 from incumbent.engines.api import Guarantees
 from incumbent.errors import InvalidInput, Unsupported
 from incumbent.text import get_logger

@@ -4,8 +4,6 @@ One task makes all calls for the member, one after another. So it is always know
 leaves.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 `leadership.campaign.rules` lists the differences, and `lockable` has the ways to take it.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ A watcher gets the difference between two reads of the group. So it never sees a
 one that joined and left between two reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass

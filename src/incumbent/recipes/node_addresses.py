@@ -7,8 +7,6 @@
    versions, once none of its own nodes has responded for `ALONE_S`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from typing import Final, Generic, TypeVar
 

@@ -1,7 +1,5 @@
 """The cluster object of a data system's node, which may only exist while the node runs."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 

@@ -1,7 +1,5 @@
 """One cell that an elected coordinator keeps equal to the members of a group, for everybody to follow."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress

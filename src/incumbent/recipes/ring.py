@@ -8,8 +8,6 @@ A candidate's value is a random ID of its process, which is empty up to 0.8.0. E
 whether its name belongs to it, because a coordinator of those releases only knows names.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncGenerator, Awaitable, Callable

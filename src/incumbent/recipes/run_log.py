@@ -7,8 +7,6 @@ A stalled server can apply a checkpoint after its term has ended. Only that term
 it reports this in the second cell, with its token. The tick is due again for as long as the checkpoint has that token.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

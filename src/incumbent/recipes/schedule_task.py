@@ -4,8 +4,6 @@ A library that a job uses can leave its task marked as cancelled. In the caller'
 told from a real cancellation, which the job has answered with an exception.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import NoReturn

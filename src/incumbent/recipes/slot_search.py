@@ -9,8 +9,6 @@ A search tries these in order:
 Only a slot's election decides who holds it, so a wrong guess costs time and never safety.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress

@@ -1,7 +1,5 @@
 """Runs the parts of a recipe together."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Coroutine
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Ticks are seconds since 1970, as a wall clock shows them. All processes must compute the same ones.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable

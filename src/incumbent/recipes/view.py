@@ -6,8 +6,6 @@ number is BLAKE2b over bytes, compared as an integer, so all nodes compute the s
 (P66). Source: Thaler and Ravishankar, "A Name-Based Mapping Scheme for Rendezvous", 1996.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from dataclasses import dataclass

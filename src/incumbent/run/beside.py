@@ -1,7 +1,5 @@
 """The commands beside COMMAND: `--standby` runs while this host does not lead, and `--health` says whether COMMAND works."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """COMMAND's process tree, as the supervisor sees it: start it, send it signals, and learn when all of it is dead."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -8,8 +8,6 @@ restart = true
 stop_grace = 30
 """
 
-from __future__ import annotations
-
 import argparse
 import shlex
 from collections.abc import Iterator

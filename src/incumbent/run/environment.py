@@ -1,7 +1,5 @@
 """The environment that COMMAND inherits from the caller of `incumbent run`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

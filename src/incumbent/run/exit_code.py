@@ -1,7 +1,5 @@
 """Decides the exit code after COMMAND has run, so that 0 and 75 never hide lost work."""
 
-from __future__ import annotations
-
 from incumbent.run.options import EXIT_CUT_OFF, EXIT_NOT_LEADING, EXIT_TIME_LIMIT, RunOptions
 from incumbent.run.signals import INTERRUPTED
 from incumbent.text import get_logger

@@ -1,7 +1,5 @@
 """Ends the supervisor soon after a stop, however long the engine takes to respond."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

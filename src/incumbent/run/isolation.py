@@ -4,8 +4,6 @@ So the tree dies even if supervisor and watchdog are killed together, and withou
 and a shell has no job control.
 """
 
-from __future__ import annotations
-
 import ctypes
 from collections.abc import Callable, Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """Prepares the process trees of one supervisor: COMMAND's, and those of the commands beside it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

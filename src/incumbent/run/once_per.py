@@ -10,8 +10,6 @@ A process whose COMMAND never began writes the previous record back, in which `r
 finds the period due.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What the supervisor and the tree watchdog tell each other: messages of one size over a socket that keeps their borders."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """`--once-per`: logs a recorded run that may not have finished, because no host repeats it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Explains why COMMAND can't be started or couldn't be stopped, before campaigning where that is possible."""
 
-from __future__ import annotations
-
 import errno
 import re
 import shutil

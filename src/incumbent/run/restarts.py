@@ -1,7 +1,5 @@
 """`--restart`: how long to wait before COMMAND starts again."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.system.backoff import Backoff

@@ -3,8 +3,6 @@
 SIGHUP reads the file again: only elections that were changed are restarted, and a file with a mistake changes nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """Tells systemd how this service does, as sd_notify(3) describes. COMMAND's environment has none of it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ programs end at once at the second. The kernel says of each signal whether a pro
 `sigwaitinfo` passes that on. So the signals are blocked, and a thread waits for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Restores the terminal after COMMAND was stopped, as a shell does for a job that a signal ended."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any

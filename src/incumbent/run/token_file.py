@@ -1,7 +1,5 @@
 """How COMMAND learns its fencing token: a variable, and a file that is replaced in one step."""
 
-from __future__ import annotations
-
 import errno
 import stat
 import tempfile

@@ -1,7 +1,5 @@
 """Reads the TOML files of `incumbent run` and `incumbent serve`, with errors that name the file."""
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Container, Iterator
 from contextlib import contextmanager

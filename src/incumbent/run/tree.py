@@ -4,8 +4,6 @@ The calling process must be a *subreaper*: when a descendant's parent ends, the 
 double forks hide nothing, and "no child is left" proves that the whole tree is dead.
 """
 
-from __future__ import annotations
-
 import ctypes
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The engine's URL for `incumbent run`, which can change while it runs if it comes from a file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from incumbent.engines.registry import check_url

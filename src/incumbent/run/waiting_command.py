@@ -3,8 +3,6 @@
 What takes time is done by then. For example, the first process that joins a cgroup after a quiet time waits some 20 ms.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -7,8 +7,6 @@ no server, so little can go wrong in it.
 It runs for one tree, or for one after the other. While the supervisor waits to be elected the watchdog waits too, so that COMMAND starts without delay.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from contextlib import suppress

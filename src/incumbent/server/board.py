@@ -1,7 +1,5 @@
 """Collects the state of this process's candidates for status pages. It can be read from any thread, without I/O."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The metric for this process's certificates, which every exporter has."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.net.tls import first_expiry_s

@@ -4,8 +4,6 @@ It runs in its own threads, so it responds even while the event loop is busy. Re
 request. `terms` provides the endpoints for elections, and `voter` those for a voter.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

@@ -1,7 +1,5 @@
 """Limits the label values of metrics, because applications may use a new election name for every order."""
 
-from __future__ import annotations
-
 import threading
 from typing import Final
 

@@ -7,8 +7,6 @@ The endpoints are::
     GET /metrics   Prometheus text format 0.0.4
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import fields

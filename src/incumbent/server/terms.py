@@ -11,8 +11,6 @@ The endpoints are::
 Each request checks the lease's deadline, so an expired term is never reported as leading.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from http import HTTPStatus

@@ -8,8 +8,6 @@ GET /metrics   Prometheus text format 0.0.4
 While a node waits to join its cluster, all but /livez respond with 503.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterator, Mapping

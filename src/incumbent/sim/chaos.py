@@ -3,8 +3,6 @@
 Each fault has a number. Leaving one out does not change the others, so a failing run can be reduced.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection
 from dataclasses import replace

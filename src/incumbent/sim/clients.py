@@ -4,8 +4,6 @@ Each answer is checked at once against the revisions that any client has seen. A
 whole history, without using revisions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple

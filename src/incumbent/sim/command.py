@@ -1,7 +1,5 @@
 """``incumbent simulate`` and ``python -m incumbent.sim``: run seeds, print a summary, and repeat and reduce failing runs."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

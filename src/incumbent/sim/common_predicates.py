@@ -3,8 +3,6 @@
 They look at no message, no hard state and no tag. `predicates.py` has those that look into Raft.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A simulated disk that keeps exactly what was synced."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from incumbent.consensus.api import DurableRecord, LogEntry, ReceivedBytes, Saved, Snapshot

@@ -1,7 +1,5 @@
 """Messages as the release before sends and reads them, for the fault `old_frames`. A change of a protocol's messages gets its line here."""
 
-from __future__ import annotations
-
 from incumbent.consensus.api import Message
 from incumbent.consensus.raft.messages import (
     Heartbeat,

@@ -8,8 +8,6 @@ further ones are lost. Worlds that differ only in the names of the voters count 
 The predicates are checked in each world. The first failure is printed with the shortest way to it.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from dataclasses import fields

@@ -1,7 +1,5 @@
 """Translate what clients saw into operations for the linearizability checker."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from typing import Any
 

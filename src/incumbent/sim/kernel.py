@@ -4,8 +4,6 @@ There is a separate stream of random numbers for each purpose. So leaving out on
 failing run can be reduced.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from random import Random

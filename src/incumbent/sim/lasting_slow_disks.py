@@ -4,8 +4,6 @@ The faults of chaos.py are short, and progress is demanded only after they have 
 as long as a fault lasts. So some runs end with these steps, each of which lasts until its demand is met.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from random import Random
 from typing import Final

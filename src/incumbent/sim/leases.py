@@ -5,8 +5,6 @@ It counts the time of its lease from BEFORE it sent the last confirmed request, 
 all rules, an overlap is a fault of the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final

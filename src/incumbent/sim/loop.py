@@ -13,8 +13,6 @@ the deadlines for the code under test:
 Only time is simulated, so do not use threads or sockets in such a test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import selectors

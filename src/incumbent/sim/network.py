@@ -1,7 +1,5 @@
 """Decide what happens to each message: delay, loss, duplication, reordering, cut or narrow links. `SimWorld` delivers them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final

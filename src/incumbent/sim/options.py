@@ -1,8 +1,6 @@
 """The options of ``incumbent simulate``. They are separate from the simulator, so that the command line can be built without
 loading it."""
 
-from __future__ import annotations
-
 import argparse
 
 from incumbent.errors import InvalidInput

@@ -3,8 +3,6 @@
 They look at disks and messages. So a wrong step is found when it happens, and not only when it makes two machines differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The names of all kinds of faults, and the plans that choose among them. chaos.py carries them out."""
 
-from __future__ import annotations
-
 from typing import Final
 
 # STRIKES happen again and again during a run. WEATHER lasts for the whole run.

@@ -4,8 +4,6 @@ They look at disks, messages, applied entries and a summary of each voter. The c
 the size of the world. `Predicate` lists the hooks that a predicate may use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

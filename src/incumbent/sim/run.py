@@ -1,7 +1,5 @@
 """Run one seed: first with faults, then without. After that the cluster must make progress."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 from typing import Final

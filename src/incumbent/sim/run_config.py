@@ -1,7 +1,5 @@
 """The configuration of one run: its seed, its size, and its faults."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from enum import StrEnum

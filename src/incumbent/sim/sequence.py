@@ -1,7 +1,5 @@
 """A run as data for a sequence diagram: the messages between the voters, what became durable, and why each voter did what it did."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Reduce a failing run to fewer faults and fewer events. It is a greedy search, so a shorter run may exist."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final

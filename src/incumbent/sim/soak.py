@@ -4,8 +4,6 @@ Each chunk is stored with a hash of the source. After a change of the source the
 always one of the present code.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import json

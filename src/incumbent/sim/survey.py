@@ -1,7 +1,5 @@
 """Run many seeds in several processes, and add up their results. Memory does not grow with the number of seeds."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections import Counter

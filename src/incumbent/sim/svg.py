@@ -1,7 +1,5 @@
 """Draws sequence diagrams as SVG, for light and dark pages. Several stand side by side, and their phases begin at equal heights."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

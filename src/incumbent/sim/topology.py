@@ -1,7 +1,5 @@
 """Where the simulated nodes are. In a module of its own, because the command line needs only this."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

@@ -1,7 +1,5 @@
 """Record what happens in a world, for people. Used only when a failed seed is repeated."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Final

@@ -4,8 +4,6 @@ A crash may come at any point: before, during or after a write, before its messa
 stops the process, but not its disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random

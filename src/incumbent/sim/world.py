@@ -1,7 +1,5 @@
 """A simulated world in the fast mode: event queue, network, disks, clients, candidates and predicates."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

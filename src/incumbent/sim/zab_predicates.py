@@ -1,7 +1,5 @@
 """What must always be true of ZAB, beside `common_predicates.py` and Raft's predicates of logs. They share no code with the core."""
 
-from __future__ import annotations
-
 import msgspec
 
 from incumbent.consensus.api import DurableRecord, Envelope

@@ -1,7 +1,5 @@
 """The calls that write to a disk, or make a write durable."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

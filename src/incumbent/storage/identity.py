@@ -3,8 +3,6 @@
 The disk's id is chosen at random when the directory is made. So a directory that was deleted and made again is another voter (P55).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import zlib

@@ -1,7 +1,5 @@
 """ports.Storage in a directory. Each batch of records becomes durable with one fdatasync, and everything is read at the start."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

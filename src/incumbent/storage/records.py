@@ -14,8 +14,6 @@ acknowledged. `term` and `index` belong to the last log entry after the record. 
 CRC-32 detects accidents. It does not protect against a person who can write the file.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Rebuilds the state of the log from its files, at the start."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path

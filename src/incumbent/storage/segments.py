@@ -10,8 +10,6 @@ A segment is zero-filled ahead of its records, so that a commit is one write ins
 another name, with its head, and renamed when it is durable: what has the name was whole.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import zlib

@@ -8,8 +8,6 @@ A file is written under another name, synced, renamed and the directory synced: 
 which one counts; files of an older index are deleted once it says so.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import weakref

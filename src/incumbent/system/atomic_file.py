@@ -1,7 +1,5 @@
 """Replaces a file in one step, so that readers see either the old contents or the new ones, also after a crash."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

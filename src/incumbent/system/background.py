@@ -1,7 +1,5 @@
 """An event loop that works in the background of an application, on a thread from `background_thread`."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A thread that works in the background of an application, and the queue by which it wakes the application."""
 
-from __future__ import annotations
-
 import os
 import queue
 from collections.abc import Callable

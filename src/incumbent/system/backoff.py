@@ -1,7 +1,5 @@
 """Exponential backoff between the attempts of an operation."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from incumbent.system import unmocked

@@ -3,8 +3,6 @@
 A function's type doesn't show this: a lambda can return a coroutine, and so can an `async def` function.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from types import CoroutineType, GeneratorType, NoneType

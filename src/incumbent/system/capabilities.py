@@ -3,8 +3,6 @@
 Each function returns the reason why something is unavailable, or "" if it works.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """Cgroups of version 2: the kernel kills all their processes at once, and reports when none is left."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -6,8 +6,6 @@ be valid for an hour too long. asyncio's loop.time() uses CLOCK_MONOTONIC.
 On macOS the clock that counts sleep is CLOCK_MONOTONIC_RAW, and on Windows it is the performance counter.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import queue

@@ -1,7 +1,5 @@
 """Datagram sockets that the processes of one host find through a private directory."""
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

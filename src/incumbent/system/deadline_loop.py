@@ -1,7 +1,5 @@
 """The wait that both watchdogs share: for an order, a deadline or the death of a process. It needs no thread or event loop."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Sets the process's exit code where `sys.exit` can't: after the main code has ended, or while it is exiting with 0."""
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from contextlib import suppress

@@ -3,8 +3,6 @@
 An engine checks its `OwningProcess` before each use. Objects that cannot afford that register with `call_in_child`.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """How a helper process is called: a module of incumbent, in an interpreter of its own."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

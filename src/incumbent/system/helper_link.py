@@ -4,8 +4,6 @@ It is the helper's standard input and output. Windows cannot wait for those pipe
 one end of a socket pair.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Runs a coroutine that Ctrl-C cancels between two steps of the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

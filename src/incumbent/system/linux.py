@@ -4,8 +4,6 @@ These are the real modules. Type checkers see their real types when they check f
 platforms, where most of the calls do not exist. Ask `capabilities` before running such code.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING, Any
 

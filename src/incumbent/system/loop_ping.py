@@ -1,7 +1,5 @@
 """Finds out from one event loop whether another one runs."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

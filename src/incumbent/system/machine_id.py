@@ -1,7 +1,5 @@
 """An id of this machine that stays the same over reboots."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

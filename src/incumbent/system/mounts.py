@@ -1,7 +1,5 @@
 """Finds out whether other hosts can use a directory too. Locks on a shared file system do not exclude processes of other hosts."""
 
-from __future__ import annotations
-
 import os
 import re
 import struct

@@ -8,8 +8,6 @@ background work stays on real threads. Each real thread can have its own gevent 
 wake their waiters through one of those hubs, so real threads must not share them.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import logging

@@ -1,7 +1,5 @@
 """Opens, reads, writes and locks files in the same way on every platform."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

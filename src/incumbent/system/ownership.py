@@ -1,7 +1,5 @@
 """Finds out who owns a directory, and whether other users may write to it."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -1,7 +1,5 @@
 """Ends a child process together with its parent, as those of `incumbent demo`."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

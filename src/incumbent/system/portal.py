@@ -4,8 +4,6 @@ A signal handler can raise at any line of the application's thread. So that thre
 each change with one assignment, and waits only on an `Inbox`. If it is interrupted, its call is cancelled first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

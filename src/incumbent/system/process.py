@@ -1,7 +1,5 @@
 """Identifies processes by pid and start time, because a pid can be used again."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

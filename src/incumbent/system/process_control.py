@@ -1,7 +1,5 @@
 """Kills, suspends and continues a child process."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -6,8 +6,6 @@ The kernel removes it after the last thread has ended, or when the process runs 
 (madvise(2), MADV_DONTFORK). So a process that gets the lock knows that no code of the former holder still runs.
 """
 
-from __future__ import annotations
-
 import ctypes
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Tells whether another process on this host is dead or stopped. For reports only: no election depends on it."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

@@ -4,8 +4,6 @@ A wrong proof would give two leaders, so only the kernel's word counts. When a p
 the death too late, but never too early.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -3,8 +3,6 @@
 The default event loop of Windows has no `add_reader` or `add_writer`. There, one thread waits for the sockets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import select

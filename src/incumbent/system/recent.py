@@ -1,7 +1,5 @@
 """A dictionary of bounded size. PURE."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import TypeVar
 

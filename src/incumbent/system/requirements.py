@@ -1,7 +1,5 @@
 """Imports an optional library, and explains how to install it if it is missing or too old."""
 
-from __future__ import annotations
-
 import re
 import sys
 from importlib import import_module

@@ -5,8 +5,6 @@ a plain timeout drops a healthy connection, and then expires before the next one
 ticks, so they are exact on an idle event loop, and leave a busy one a number of turns. No lease depends on them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import Context

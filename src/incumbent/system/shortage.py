@@ -1,7 +1,5 @@
 """Recognizes errors that only mean that the process has no descriptor or memory to spare at the moment."""
 
-from __future__ import annotations
-
 import errno
 from typing import Final
 

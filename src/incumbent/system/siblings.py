@@ -3,8 +3,6 @@
 Any user can bind or connect to such a name, so both sides ask the kernel who the other one is.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 import sys

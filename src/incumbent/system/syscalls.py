@@ -4,8 +4,6 @@ A Python that was compiled against old headers, as conda-forge's is, has no `os.
 kernel. These functions then call the C library. They raise OSError where the system itself lacks the call.
 """
 
-from __future__ import annotations
-
 import errno
 from typing import Final
 

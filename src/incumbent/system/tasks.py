@@ -1,7 +1,5 @@
 """Starts and awaits tasks in the same way on every event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Coroutine, Sequence

@@ -1,7 +1,5 @@
 """Reads text files in the encodings that editors use."""
 
-from __future__ import annotations
-
 import codecs
 import os
 import sys

@@ -4,8 +4,6 @@ Python stops every `ThreadPoolExecutor` when the *main* thread ends, and waits f
 would lose its lease, because its renewals need the disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import queue

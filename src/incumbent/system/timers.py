@@ -4,8 +4,6 @@ Each lock cycle sets several. They expire in the order in which they were set, s
 event loop, which is much cheaper than `loop.call_later` or `asyncio.timeout` for each.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Our threads run during those tests. With a mocked `asyncio.sleep` they would nev
 would never start them. ruff rejects both names in other modules. This module may be imported during such a patch too.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable

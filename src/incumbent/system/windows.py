@@ -1,7 +1,5 @@
 """The calls of the Windows API that the other modules of this package use. It is empty on other platforms."""
 
-from __future__ import annotations
-
 import sys
 
 if sys.platform == "win32":

@@ -4,8 +4,6 @@ It is the cluster engine on a state machine without voters. Every client has to 
 put forward, so a test need not wait for a TTL.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import threading

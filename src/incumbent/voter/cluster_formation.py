@@ -3,8 +3,6 @@
 `formation` decides. This module has the network, stores the decision, and answers operators while there is no cluster yet.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from random import Random

@@ -1,7 +1,5 @@
 """The configuration of a voter, and its checks. They run before anything is written."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -4,8 +4,6 @@ A leader puts a new kind of command into the log only after the log says that al
 over an open connection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the elections that each access rule covers, for `incumbent cluster rules`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

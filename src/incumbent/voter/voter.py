@@ -4,8 +4,6 @@ The order matters. The arguments are checked and the port is bound before anythi
 hello is sent, the log is read before the first message arrives, and the membership is stored before the first vote.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Mapping

@@ -3,8 +3,6 @@
 A voter that a finished change left out is destroyed. In the end everything works, and the cluster must, too.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from incumbent.consensus.api import (

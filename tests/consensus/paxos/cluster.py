@@ -4,8 +4,6 @@ Judged is what users rely on: one value a slot, nothing acknowledged lost, one s
 before them. Messages travel as bytes.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

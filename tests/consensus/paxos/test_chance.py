@@ -1,7 +1,5 @@
 """Random walks of a Multi-Paxos cluster find nothing. `python -m tests.consensus.paxos.chance FIRST COUNT` walks more."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.consensus.paxos.notes import PaxosNote

@@ -1,7 +1,5 @@
 """The rules of Multi-Paxos, one story each. Many are bugs of real implementations; their reports are named."""
 
-from __future__ import annotations
-
 from zlib import crc32
 
 from incumbent.consensus.api import (

@@ -1,7 +1,5 @@
 """Whatever the order in which things happen, what ZAB promises holds: the walk by chance of tests/consensus/wandering.py."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.wandering import Walk

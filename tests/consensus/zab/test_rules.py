@@ -1,7 +1,5 @@
 """The rules that keep ZAB safe, one story each. Most were broken once in a real implementation; its report is named there."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from incumbent.consensus.api import (

@@ -1,7 +1,5 @@
 """For the programs under test: notes what they do as leaders, one line an act. A line is written in one step, also by many processes."""
 
-from __future__ import annotations
-
 import os
 import time
 

@@ -3,8 +3,6 @@
 python -m tests.engines.cluster.process URL
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

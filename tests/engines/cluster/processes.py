@@ -1,7 +1,5 @@
 """Three real processes, each with a voter: starts them, talks to them, looks at their cluster from outside."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -1,7 +1,5 @@
 """Three real voters in this process, and engines on them: what the suite and the ender's tests run against."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

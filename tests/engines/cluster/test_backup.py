@@ -1,7 +1,5 @@
 """A backup holds every election: it is its owner's alone."""
 
-from __future__ import annotations
-
 import zlib
 from pathlib import Path
 

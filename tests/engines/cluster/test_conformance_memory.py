@@ -1,7 +1,5 @@
 """The cluster engine passes the suite on a machine in memory, in injected time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

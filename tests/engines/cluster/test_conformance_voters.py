@@ -1,8 +1,6 @@
 """The cluster engine passes the suite on three real voters of each protocol: real sockets, real logs, real clocks. Once beside the voters,
 and for the default protocol once from outside."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the cluster engine does beyond the suite: incarnations, order in the queue, its own process."""
 
-from __future__ import annotations
-
 import itertools
 import os
 

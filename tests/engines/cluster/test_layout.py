@@ -1,7 +1,5 @@
 """Names, ids and stored bytes of the cluster engine."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Listing, pruning and announcing on real voters: access rules, full clusters and earlier releases."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from dataclasses import replace

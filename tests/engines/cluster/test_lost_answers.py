@@ -1,7 +1,5 @@
 """Answers that were lost: settled by asking again or by what the cells tell, else unknown; never taken for a failure."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

@@ -1,7 +1,5 @@
 """The cluster engine in real processes: a holder that is stopped or dead is ended from outside, whoever leads the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import time

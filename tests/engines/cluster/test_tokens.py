@@ -1,7 +1,5 @@
 """What happens to the cluster does not happen to its tokens."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

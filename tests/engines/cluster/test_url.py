@@ -1,7 +1,5 @@
 """cluster:// URLs: every wrong or missing part is named, with the fix, before anything is written."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What tests of the etcd engine do again and again: engines, members, logins, and an etcd restored."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import subprocess

@@ -5,8 +5,6 @@
 campaigns for ever; the leader looks every few milliseconds whether it still leads, and writes down that it acts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Engines on a real etcd, each as another process would open it: what the suite and the failure tests run against."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What is answered at an etcd's port, in the shapes that its versions and what stands before them give it. Without a server."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.engines.etcd.refusals import EtcdRefusal, RefusalReason, answer_of, reason_of

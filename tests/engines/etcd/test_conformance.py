@@ -1,7 +1,5 @@
 """The etcd engine passes the suite on real servers: on one member and on three, and what its version could change on an older one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Container, Iterator
 from contextlib import asynccontextmanager

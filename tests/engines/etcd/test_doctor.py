@@ -1,7 +1,5 @@
 """What ``incumbent doctor`` says of an etcd: of each version with a known fault, to an ordinary user, and of one that is ill."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """What the etcd engine does beyond the suite, on a real etcd: etcdctl in the same queue, what lies deeper, sessions, and what it
 refuses."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

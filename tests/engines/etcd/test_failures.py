@@ -1,7 +1,5 @@
 """Everything that can go wrong between real candidates and a real etcd of three members, and what the judge says of it."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sqlite3

@@ -1,7 +1,5 @@
 """A balancer or a firewall forgets connections to etcd without closing them, and new connections work."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import aclosing, closing

@@ -1,7 +1,5 @@
 """The engine stays within what an etcd with default settings can take."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

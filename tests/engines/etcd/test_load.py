@@ -1,7 +1,5 @@
 """Many names, calls and watches on a real etcd."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, aclosing

@@ -1,7 +1,5 @@
 """An etcd that asks for logins, or for TLS: the least rights, many clients that log in at once, tokens that it takes back."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import urllib.request

@@ -1,8 +1,6 @@
 """Answers of a real etcd that were lost: settled by asking again or by what the cells tell, else unknown; never a failure, and
 never done twice."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import deque

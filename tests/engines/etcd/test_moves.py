@@ -1,7 +1,5 @@
 """A deposed etcd leader can revoke the leases that it knows (etcd issue 15247). Sessions move to new leases to survive that."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import time

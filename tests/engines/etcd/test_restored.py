@@ -1,7 +1,5 @@
 """An etcd that is not what it was: its incarnation was raised, a backup restored, a member lost its disk."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Iterator

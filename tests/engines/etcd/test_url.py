@@ -1,7 +1,5 @@
 """What the etcd engine takes from a URL, where it puts its keys, and that it shows no secret. Without a server."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import pytest

@@ -1,7 +1,5 @@
 """How watches of an etcd wake, and how they end."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import AsyncIterator, Iterator

@@ -3,8 +3,6 @@
 INCUMBENT_TEST_KUBERNETES_SERVERS=2 puts two of them behind one address. A test that uses what only the fake has is skipped there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os

@@ -1,7 +1,5 @@
 """An API server, and engines on it whose clock the test moves."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator

@@ -9,8 +9,6 @@ Prints one JSON line with the session's reference and the token, then renews unt
 Campaigns for ever and prints its history, as `incumbent check` reads it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

@@ -1,7 +1,5 @@
 """How the API server is found and trusted, and the small HTTP client: every odd input is refused in words."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

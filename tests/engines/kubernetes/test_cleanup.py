@@ -1,7 +1,5 @@
 """What the namespace and the engine keep for unused names, and bursts of calls."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator

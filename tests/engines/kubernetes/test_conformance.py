@@ -1,7 +1,5 @@
 """The engine on Kubernetes passes the suite, on the strict fake of the Lease API, or on real API servers."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The engine on Kubernetes: foreign candidates, operators, and time, on the strict fake."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Credentials from a kubeconfig's exec plugin."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

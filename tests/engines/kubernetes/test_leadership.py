@@ -1,7 +1,5 @@
 """Elections over the engine on Kubernetes, as an application sees them, on the strict fake and in real time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The load that one process can put on an API server, and several API servers behind one address."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from functools import partialmethod

@@ -1,7 +1,5 @@
 """The engine on Kubernetes in real processes that are killed and stopped, on the strict fake."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """What only a real API server before a real etcd can show. Run with INCUMBENT_TEST_KUBERNETES=1.37."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """What the API server, or something in front of it, refuses: what passes by itself ends nothing, what does not is named with its fix."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """P31 on Kubernetes: what happens to tokens when etcd is restored from a backup, in the three ways that there are."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

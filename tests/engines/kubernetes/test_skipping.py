@@ -1,7 +1,5 @@
 """Skipping a waiter on Kubernetes, with each race against its claim forced."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The engine on Kubernetes in trouble: lost answers, busy servers, claims under way, and large cells, on the strict fake."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Standing, claiming and leaving on Kubernetes in as few writes as can be, and what may happen between them, on the strict fake."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator

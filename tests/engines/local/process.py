@@ -9,8 +9,6 @@ Prints one JSON line with the session's reference and the token, then renews unt
 Leads TERMS times. Each time it makes a file that nobody else may have, and writes its token to a journal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Steps that any release can run in a worker of `tests.releases.processes`, on one engine that stays open."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from pathlib import Path

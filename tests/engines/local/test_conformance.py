@@ -1,7 +1,5 @@
 """The local engine passes the suite: several engines on one directory, each as another process would open it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """local:// in programs that fork: every process has locks of its own, or is refused."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the local engine refuses at the door: wrong URLs, directories that are not ours, files that are not whole."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import sqlite3

@@ -1,7 +1,5 @@
 """The local engine with many names, calls and watches."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import threading

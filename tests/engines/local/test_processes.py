@@ -1,7 +1,5 @@
 """The local engine among real processes: proof of death, ending from outside, deleted directories, reboots."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """The mark of a skippable waiter: when it is written, and that no successful claim leaves it in place."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

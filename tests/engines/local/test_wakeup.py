@@ -1,7 +1,5 @@
 """Wake-ups between processes: they say which groups changed, and may be lost, forged or for others."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import socket

@@ -1,7 +1,5 @@
 """Which processes a change wakes, and how much they do. Each engine object has a socket of its own, like a process."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """What PostgreSQL stores for unused names, who may delete it, and tables and passwords that belong to the application."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The PostgreSQL engine passes the suite on the real server: directly, and behind a pool that hands out transactions."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Getting to a PostgreSQL: of several hosts to the one that works, past connections that were forgotten, and refused by its name."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -1,7 +1,5 @@
 """The PostgreSQL engine when answers are lost, servers hang, standbys lag, and older copies come back."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

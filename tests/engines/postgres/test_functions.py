@@ -1,7 +1,5 @@
 """The functions of the PostgreSQL engine: what they see behind a lock, what they refuse before they do anything, whose they are."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Tokens rise over what administrators do to a PostgreSQL by the book: major upgrades, dumps, replication into another server."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The PostgreSQL engine among real processes: holders and servers are killed, stopped, cut off, promoted; histories are judged."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path

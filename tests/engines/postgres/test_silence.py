@@ -1,7 +1,5 @@
 """How the PostgreSQL engine recognises a loss of data, and translates errors. These tests need no server."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import psycopg

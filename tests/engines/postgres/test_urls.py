@@ -1,7 +1,5 @@
 """PostgreSQL URLs mean what they mean to libpq, or are rejected."""
 
-from __future__ import annotations
-
 from itertools import product
 from pathlib import Path
 

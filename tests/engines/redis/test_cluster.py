@@ -1,7 +1,5 @@
 """The Redis engine on a cluster of three nodes whose slot moves."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Iterator

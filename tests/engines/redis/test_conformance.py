@@ -1,7 +1,5 @@
 """The Redis engine passes the suite on the real server, with every write on disk and with nothing on disk."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator

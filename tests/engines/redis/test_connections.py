@@ -1,7 +1,5 @@
 """How the Redis engine verifies the servers that it is sent to, and when it replaces a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """After a failover, the Redis engine starts no term while a lease that the new primary lacks may still be valid."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The Redis engine when answers are lost, servers hang, forget, are emptied or replaced by a replica that knows less."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """What the Redis engine takes, and what it declares of itself. No server."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

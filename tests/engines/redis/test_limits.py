@@ -1,7 +1,5 @@
 """A process with very many locks doesn't block the Redis server or flood its subscribers when it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets

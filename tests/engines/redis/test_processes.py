@@ -3,8 +3,6 @@
 The engine is advisory: where a server forgets, leaderships may overlap, and the judge is asked about the tokens alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

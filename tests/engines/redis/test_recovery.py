@@ -1,7 +1,5 @@
 """The Redis engine recovers without an operator from lost data and from a rotated password."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Iterator

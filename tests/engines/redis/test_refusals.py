@@ -1,7 +1,5 @@
 """The Redis engine on a server that answers and refuses: rights are missing, memory or disk are full, replicas are gone."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets

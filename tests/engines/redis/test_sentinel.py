@@ -1,7 +1,5 @@
 """The Redis engine behind real Sentinel processes."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the Redis engine keeps after many names were used, and how it copes with many calls at once."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

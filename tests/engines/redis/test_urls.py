@@ -1,7 +1,5 @@
 """Redis URLs mean the same here as in redis-py and in Celery's kombu."""
 
-from __future__ import annotations
-
 import traceback
 from itertools import product
 from pathlib import Path

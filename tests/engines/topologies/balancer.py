@@ -1,7 +1,5 @@
 """One address for a server. It can be pointed at another server, delay responses, and silently forget connections."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

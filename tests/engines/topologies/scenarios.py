@@ -6,8 +6,6 @@ A scenario requires exclusion if the engine declares the guarantee that covers i
 The application runs through every scenario too. Its work may only overlap with an excuse, which the scenario states.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

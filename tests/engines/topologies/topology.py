@@ -3,8 +3,6 @@
 To add an engine, create a module in this folder with a tuple ``TOPOLOGIES`` of `Topology` objects.
 """
 
-from __future__ import annotations
-
 import importlib
 import math
 import pkgutil

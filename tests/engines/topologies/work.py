@@ -4,8 +4,6 @@ An overlap needs an excuse. The scenario states those, from what it has done to 
 `time.monotonic()`, which the processes of a host share.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A real ZooKeeper for the engine's tests: what the conformance suite runs against."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Servers whose bounds change under a session: one that would shorten it, and one that takes no further connection."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

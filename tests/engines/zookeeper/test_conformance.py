@@ -1,7 +1,5 @@
 """The ZooKeeper engine passes the suite on real servers: on one alone, and on an ensemble of three."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The guardian's part: ends a session by two frames, touches nothing before, and imports no client library."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import signal

@@ -1,7 +1,5 @@
 """What is peculiar to ZooKeeper, on a real one: shared queues, access, bounds, large cells, and an operator's bump."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import threading

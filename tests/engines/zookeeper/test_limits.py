@@ -1,7 +1,5 @@
 """The engine stays below the sizes that ZooKeeper can read, so that the servers survive the end of any session."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """Many names, calls and watches on a real ZooKeeper, and listing next to other users."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import threading

@@ -1,7 +1,5 @@
 """Answers that a real ZooKeeper gave and the engine never got: found again, done once, or told as unknown."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator

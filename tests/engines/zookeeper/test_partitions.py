@@ -1,7 +1,5 @@
 """A ZooKeeper of three hosts, and links that are cut: what a renewal is worth when its follower is cut off at once, and who leads."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """Real candidates on a real ensemble, while processes on either side are killed and stopped. The judge looks at what they did."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Settings of a ZooKeeper under which it refuses what others allow: logins that are demanded, quotas, local sessions."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """A ZooKeeper that was restored from a backup, or lost everything: who was connected does not lead on it."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

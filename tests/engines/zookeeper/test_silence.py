@@ -1,7 +1,5 @@
 """Servers that say nothing, and connections that lead nowhere: each costs a share of the time, and no takeover."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import socket

@@ -1,7 +1,5 @@
 """The engine, kazoo and the guardian's ender over TLS, with a client certificate that the server asks for."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import secrets

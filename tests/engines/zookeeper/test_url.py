@@ -1,7 +1,5 @@
 """What a `zookeeper://` URL may say, how names become nodes, and what no queue may hold."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

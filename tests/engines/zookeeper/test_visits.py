@@ -1,7 +1,5 @@
 """Connections of one session: what they must not mix up."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import struct

@@ -1,7 +1,5 @@
 """The blocking interface: the same elections from threads, on a real event loop in a real daemon thread."""
 
-from __future__ import annotations
-
 import signal
 import threading
 import time

@@ -1,8 +1,6 @@
 """The blocking interface in programs of every kind: without ``with``, from threads that end, after the end of the main
 thread."""
 
-from __future__ import annotations
-
 import threading
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Joining, leading and leaving, on a simulated engine in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack

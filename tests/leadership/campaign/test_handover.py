@@ -1,7 +1,5 @@
 """Hand-overs in good order, and everything that must leave leadership where it is. In virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

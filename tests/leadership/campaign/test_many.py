@@ -1,7 +1,5 @@
 """Many candidates and elections at once: all recover from an outage, and their renewals are spread."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The rules of preference, as tables: lead, wait, or make room."""
 
-from __future__ import annotations
-
 from itertools import permutations
 from random import Random
 

@@ -1,7 +1,5 @@
 """Engines that refuse, fail for long, or were restored: candidates go on trying, and the log says what is wrong."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """Real servers that refuse, or that answer what a leader does not expect, with real candidates."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

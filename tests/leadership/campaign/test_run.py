@@ -1,7 +1,5 @@
 """Campaigning with a timeout and again after each loss, with a standby meanwhile; and guarded sections."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Work that starts things: context managers, the warning about leftovers, and work that doesn't stop."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import os

@@ -1,7 +1,5 @@
 """The lease arithmetic against a model of the engine, and the states of a candidacy."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """How terms end against their holder's will, and what must not end them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

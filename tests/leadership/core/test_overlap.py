@@ -1,7 +1,5 @@
 """Whole stories with drifting clocks and a bad network: bodies never overlap, and tokens always rise."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from itertools import pairwise

@@ -1,8 +1,6 @@
 """Leading again after a restart: what the session file proves, what it does not, and that it keeps no process from
 leading."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

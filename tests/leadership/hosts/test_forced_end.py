@@ -1,7 +1,5 @@
 """A body that does not end is ended by force, inside the lease."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import queue

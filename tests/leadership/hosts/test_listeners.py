@@ -1,7 +1,5 @@
 """Listeners are called on their own threads: in order, each term whole. One that hangs blocks no other."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

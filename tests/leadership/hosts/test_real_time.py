@@ -1,7 +1,5 @@
 """What a simulation cannot show: real threads, a real stop, a real fork."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

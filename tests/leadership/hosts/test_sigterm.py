@@ -1,7 +1,5 @@
 """P75, P76: a leader that is the first process of a container leaves at once when it gets a SIGTERM."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A term ends without progress: a failed health check, a body that is stuck or gone, a blocked event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

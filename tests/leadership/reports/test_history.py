@@ -1,7 +1,5 @@
 """The history, its bounds, and the explanation that `why` makes of it."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.engines.api import Cell, Entry, Roster

@@ -1,7 +1,5 @@
 """The history is written in batches: complete, bounded, and cheap for short terms in quick succession."""
 
-from __future__ import annotations
-
 import asyncio
 
 from incumbent.engines.api import Cell

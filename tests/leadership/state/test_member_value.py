@@ -1,7 +1,5 @@
 """A candidate's name, what it says of itself and its own bytes, in one member's value."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Every planted fault of the project, by subject. The one list: nothing else plants faults in the source."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.catalogue.blocks import BLOCKS

@@ -1,7 +1,5 @@
 """Faults in the Celery beat adapter."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

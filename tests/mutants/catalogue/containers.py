@@ -1,7 +1,5 @@
 """Faults in how the local engine proves the death of a process in another PID namespace."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Faults between the clients and the nodes of logs, cache rings and standbys."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Faults of what has to be durable before something else happens, and of disks that do not answer."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import TOLD, WHOLE, Mutant, suite

@@ -1,7 +1,5 @@
 """Mutants of the locks that follow a Django transaction."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

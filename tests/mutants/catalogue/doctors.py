@@ -1,7 +1,5 @@
 """Mutants with which `incumbent doctor` or `incumbent cluster` reports a success that it has not seen."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Faults of votes and campaigns."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import EXPLORER, FIVE, TOLD, WORLDS, Mutant, suite

@@ -1,7 +1,5 @@
 """Faults of engines, wires and recipes: of what no simulated voter has."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Faults of the etcd engine. Their killers need a real etcd."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, Suite, suite

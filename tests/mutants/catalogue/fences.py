@@ -1,7 +1,5 @@
 """Faults of the fences: of what a resource refuses, keeps and counts."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Faults in the repetition of a log's requests, and in the flow control of logs and standbys."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

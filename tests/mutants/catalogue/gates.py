@@ -1,7 +1,5 @@
 """Faults in access rules, in the digests that compare states, and with two releases in one cluster."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

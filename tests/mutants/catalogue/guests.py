@@ -1,7 +1,5 @@
 """Faults in how incumbent lives in an application's process: dropped clusters, forked jobs and frozen clocks."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

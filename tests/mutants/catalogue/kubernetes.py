@@ -1,7 +1,5 @@
 """Faults of the engine on Kubernetes: what the Lease's version, the order of its steps, and the observer's clock are for."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Faults of what a leader believes of itself, and of what it leaves behind."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, Suite, suite

@@ -1,7 +1,5 @@
 """Faults of when leases run out, as the voters see it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import WORLDS, Mutant, suite

@@ -1,7 +1,5 @@
 """Faults in how the local engine skips and wakes waiters, compares clocks, and allows for outages."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

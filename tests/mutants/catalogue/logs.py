@@ -1,7 +1,5 @@
 """Faults of replication and of the commit rule, in Raft and in partition logs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import TOLD, Mutant, suite

@@ -1,7 +1,5 @@
 """Faults in memberships and their changes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import TOLD, Mutant, suite

@@ -1,7 +1,5 @@
 """Planted faults of Multi-Paxos: promises, ballots, who counts for a slot, and which chosen value acts."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

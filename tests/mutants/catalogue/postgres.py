@@ -1,7 +1,5 @@
 """Faults in the PostgreSQL engine, which only tests with a real PostgreSQL find, and in the SQL fences."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, Suite, suite

@@ -1,7 +1,5 @@
 """Faults of `incumbent run`: of the supervisor and of the watchdog of a program's process tree."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Faults of linearizable reads."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import FIVE, TOLD, Mutant, suite

@@ -1,7 +1,5 @@
 """Faults of locks, semaphores, memberships and schedules."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Faults of the Redis engine. Their killers need a real Redis."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, Suite, suite

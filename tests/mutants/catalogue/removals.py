@@ -1,7 +1,5 @@
 """Faults in the check that a removal or demotion leaves a working majority."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

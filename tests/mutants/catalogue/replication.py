@@ -1,7 +1,5 @@
 """Faults of the replicated log. Chance between three replicas finds each."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

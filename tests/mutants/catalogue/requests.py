@@ -1,7 +1,5 @@
 """Faults of requests that are repeated, and of how requests end."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import WHOLE, WORLDS, Mutant, suite

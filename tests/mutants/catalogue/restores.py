@@ -1,7 +1,5 @@
 """Faults in restoring the built-in cluster, and in raising tokens after a move."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

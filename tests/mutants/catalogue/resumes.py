@@ -1,7 +1,5 @@
 """Faults of what a restarted process takes for the death of the one before, and of what it does then."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Faults by which APScheduler or Celery beat loses, repeats or cuts off a run."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

@@ -1,7 +1,5 @@
 """Mutants with which a plain URL gives two holders: on two primaries, a Redis that evicts, or a server that lost data."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

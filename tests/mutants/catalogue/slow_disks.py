@@ -1,7 +1,5 @@
 """Faults of what voters do while their disks are slow."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import STORIES, THREE, Mutant, Suite, suite

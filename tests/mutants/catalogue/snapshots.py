@@ -1,7 +1,5 @@
 """Faults of forgetting the log, and of sending and installing what stands for it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import TOLD, WHOLE, WORLDS, Mutant, suite

@@ -1,7 +1,5 @@
 """Faults in the snapshot that a standby's replica takes when it stops, and in its use after an update."""
 
-from __future__ import annotations
-
 from tests.mutants.mutant import Mutant, suite
 
 TESTS = "tests/recipes/standby/test_changed_dependencies.py::test_"

@@ -1,7 +1,5 @@
 """Faults in preferences, pauses and handovers, and in what is reported about them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

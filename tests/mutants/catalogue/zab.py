@@ -1,7 +1,5 @@
 """Faults of ZAB. Each lost committed entries, or gave an epoch two leaders, in a small model of the protocol."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.mutant import Mutant, suite

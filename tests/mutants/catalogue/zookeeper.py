@@ -1,7 +1,5 @@
 """Faults of the ZooKeeper engine. Their killers need a real ZooKeeper."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutants.catalogue.etcd import on_marks

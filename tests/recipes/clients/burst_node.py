@@ -1,7 +1,5 @@
 """A node for `test_bursts`. Arguments: SYSTEM, DIRECTORY, NODE, HOST:PORT, and the divisor of the limits."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

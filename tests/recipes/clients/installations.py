@@ -1,7 +1,5 @@
 """A log, a cache ring and a sharded standby in this process, on an engine that can be slow or down."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

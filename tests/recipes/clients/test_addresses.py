@@ -1,7 +1,5 @@
 """Clients keep their initial and current addresses, and ignore another installation while their own responds."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Each client sends ten times its buffer's limit, while the leader is paused and then killed."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Responses wait for a slow client, which can hold only a bounded number of bytes on a node."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """A node stops serving before anybody can learn that it leaves."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 

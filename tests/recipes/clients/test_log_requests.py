@@ -1,7 +1,5 @@
 """A log executes a request once in each epoch, and in the client's order, whatever the engine does."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

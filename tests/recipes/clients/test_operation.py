@@ -1,7 +1,5 @@
 """What the clients of a log, a cache ring and a sharded standby see through failures and maintenance."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -6,8 +6,6 @@ and writes of the cell land late or without an answer. Half of the seeds need tw
     python -m tests.recipes.log.chance SEEDS
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter, deque
 from random import Random

@@ -1,7 +1,5 @@
 """Nothing that was acknowledged is lost, whatever happens between three replicas. A failing seed is replayed with `World(seed).run()`."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.recipes.log.chance import World

@@ -1,7 +1,5 @@
 """Lineages reveal an engine that lost writes, and the comparison of logs finds who may lead then."""
 
-from __future__ import annotations
-
 from incumbent.recipes.log.comparison import LogReport, compare_logs, compare_torn_logs
 from incumbent.recipes.log.lineage import TERMS_MAX, Lineage, LineageTerm
 

@@ -1,7 +1,5 @@
 """Logs are compared by their epochs."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.errors import StaleToken

@@ -1,7 +1,5 @@
 """Who has every acknowledged record, and so may lead."""
 
-from __future__ import annotations
-
 from incumbent.recipes.log.insync import InSyncSet
 
 BOTH = InSyncSet(epoch=3, leader="a", minimum=2, in_sync={"a": "a1", "b": "b1"})

@@ -1,7 +1,5 @@
 """A replica's records outlive its process."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """When a leader may call a record committed."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.errors import InvariantViolated

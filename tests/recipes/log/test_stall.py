@@ -1,7 +1,5 @@
 """When a leader that cannot commit steps down."""
 
-from __future__ import annotations
-
 from incumbent.recipes.log.stall import RETRY_TTLS, StallWatch
 
 

@@ -1,7 +1,5 @@
 """Nodes of partitions with logs in this process, on real connections and disks."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Old records leave memory and the journal, and read the same from the archive."""
 
-from __future__ import annotations
-
 import _sqlite3
 import asyncio
 import ctypes

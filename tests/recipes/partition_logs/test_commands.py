@@ -1,7 +1,5 @@
 """The command line shows and operates partitions and caches."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """What failed users of other partitioned logs, on real connections and disks."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

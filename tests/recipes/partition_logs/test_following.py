@@ -1,7 +1,5 @@
 """What a follower obeys."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from incumbent.recipes.log.messages import LogCut, LogRecords

@@ -1,7 +1,5 @@
 """A leader that cannot commit hands its partitions over, and leadership does not circle."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """A node's records outlive its process, with one sync for all partitions."""
 
-from __future__ import annotations
-
 import asyncio
 
 from incumbent.recipes.partition_logs.journal import SharedJournal

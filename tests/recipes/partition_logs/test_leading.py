@@ -1,7 +1,5 @@
 """What a leader counts while it waits for the coordinator."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

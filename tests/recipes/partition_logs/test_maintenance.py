@@ -1,7 +1,5 @@
 """Backups, too many clients, and a client that finds no leader."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 

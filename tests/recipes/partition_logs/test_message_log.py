@@ -1,7 +1,5 @@
 """The example: real brokers that fail under load, and a judge that finds what would be wrong."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Partitions with records: what was acknowledged is read from the next leader."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

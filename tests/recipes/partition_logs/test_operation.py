@@ -1,7 +1,5 @@
 """Draining, readiness, metrics and the blocking client."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The engine and the disks disagree, on real connections and disks."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

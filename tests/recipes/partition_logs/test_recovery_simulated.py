@@ -1,7 +1,5 @@
 """The planner with simulated nodes, while the engine is restored or emptied and disks are lost or torn."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from itertools import count, cycle, permutations, product

@@ -1,7 +1,5 @@
 """Nodes that are too old are rejected, and the directories of release 0.2.0 are upgraded."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A request is repeated only if the service never saw it, or if it is idempotent."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from itertools import count

@@ -1,7 +1,5 @@
 """Retention, truncation and moved partitions, on real connections and disks."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.errors import Compacted, InvalidInput

@@ -1,7 +1,5 @@
 """The tutorial of the small Kafka, step by step, as it is written: what its programs print stands on the page."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Trades one symbol on the processes of a plain `Standby`, for fault-injection tests and benchmarks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, aclosing

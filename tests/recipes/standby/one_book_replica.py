@@ -1,7 +1,5 @@
 """A replica of one order book. Arguments: ``URL NODE HOST:PORT DIRECTORY [SYMBOL [insecure]]``."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """Replicas of one state machine in this process, on real connections and disks."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, suppress
 

@@ -1,7 +1,5 @@
 """Replicas restart, lose their engine and their connections by chance: every order is applied once, and every output comes once."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, aclosing
 from random import Random

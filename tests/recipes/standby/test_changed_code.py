@@ -1,7 +1,5 @@
 """Code that gives other outputs than the acknowledged ones does not serve, and harms no other replica."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """An update that changes only the text of past outputs needs no operator, and no acknowledged result changes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pickle

@@ -1,7 +1,5 @@
 """State machines that would differ between replicas are found before they run."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

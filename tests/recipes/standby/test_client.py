@@ -1,7 +1,5 @@
 """A client never waits for what cannot come."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing, suppress
 

@@ -1,7 +1,5 @@
 """What goes wrong around a replica does not end it, and leaves no state that differs."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

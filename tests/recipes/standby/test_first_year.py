@@ -1,7 +1,5 @@
 """The tutorial's matching engine goes through the manual's procedures while clients trade."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import shutil

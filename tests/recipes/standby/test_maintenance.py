@@ -1,7 +1,5 @@
 """Copies of directories, new and unreachable nodes, dumps that raise, and what operators are told."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The example: real processes, one order book, and an active replica that is killed."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

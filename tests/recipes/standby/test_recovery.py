@@ -1,7 +1,5 @@
 """No acknowledged command is lost when the engine forgets or a journal is damaged."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

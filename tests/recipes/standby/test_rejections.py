@@ -1,7 +1,5 @@
 """A command that makes the state machine raise is rejected on all replicas, or on none."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 

@@ -1,7 +1,5 @@
 """Replicas that are too old are rejected, as followers and as leaders."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

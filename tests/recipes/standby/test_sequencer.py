@@ -1,7 +1,5 @@
 """Each order is applied once, and every replica numbers outputs alike."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.errors import InvalidInput, Unsupported

@@ -1,7 +1,5 @@
 """Snapshots, the replay window, advertised addresses and the blocking client."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import threading

@@ -1,7 +1,5 @@
 """Large orders, outputs and states are sent in parts that the other side takes."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 

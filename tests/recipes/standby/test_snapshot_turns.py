@@ -1,7 +1,5 @@
 """A slow dump does not stop responses while two followers are in sync."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import asynccontextmanager

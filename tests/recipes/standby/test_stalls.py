@@ -1,7 +1,5 @@
 """A leader that cannot commit steps down. Time is simulated."""
 
-from __future__ import annotations
-
 import pytest
 
 from incumbent.sim.run import build

@@ -1,7 +1,5 @@
 """Replicas of one state machine: the elected one is active, and another takes over the same state."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import aclosing

@@ -5,8 +5,6 @@
 Some of what it writes is late: it passed its check, and is sent up to one and a half TTLs later, whoever leads then.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Three servers, each on a host of its own: etcd and ZooKeeper."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence

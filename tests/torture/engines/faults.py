@@ -1,7 +1,5 @@
 """Which faults come when: a function of the seed alone. Real processes cannot be replayed, but what is done to them can."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """A PostgreSQL and its synchronous standby, on this side of the candidates' links. Either may be the primary: that changes."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """One failure run of an engine: servers, candidates and a sink, faults in turn and at once, and what the judge says."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -1,7 +1,5 @@
 """Servers on this side of the candidates' links: Redis, and the fake of Kubernetes or real API servers."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence

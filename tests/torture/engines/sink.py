@@ -4,8 +4,6 @@ On a Unix socket, which also those reach whose host is cut off from every other:
 nothing but the fence protects.
 """
 
-from __future__ import annotations
-
 import socketserver
 import sqlite3
 import threading

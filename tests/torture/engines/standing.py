@@ -1,7 +1,5 @@
 """The candidates of a failure run, each on a host of its own with a wall clock of its own, and what is done to them."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Iterator, Sequence

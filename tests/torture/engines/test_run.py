@@ -1,7 +1,5 @@
 """What is done to servers and candidates: planned by the seed, never twice to one at a time, and always undone."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import time

@@ -1,7 +1,5 @@
 """The resource of a failure run refuses a lower token, and takes as many writers at once as there may be."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

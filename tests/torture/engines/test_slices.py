@@ -1,7 +1,5 @@
 """A slice of the failure run of each engine. `make torture` is the whole."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The verdict on a failure run finds what must not be, and excuses only what the engine declares, as long as it declares it."""
 
-from __future__ import annotations
-
 import json
 
 from incumbent.check import history

@@ -1,7 +1,5 @@
 """What a failure run showed: the judge's verdict on its history, with what the engine declares taken into account, and counts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

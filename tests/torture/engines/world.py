@@ -1,7 +1,5 @@
 """What a failure run wants of an engine's servers."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Mapping, Sequence
 from typing import Any, Protocol

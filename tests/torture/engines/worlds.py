@@ -1,7 +1,5 @@
 """The servers of a failure run, by engine: where they are, what happens to them, and what the engine says of that."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field

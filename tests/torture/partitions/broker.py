@@ -1,7 +1,5 @@
 """A broker of a failure run: ``python -m tests.torture.partitions.broker URL NODE HOST:PORT DIRECTORY TTL``."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Faults that destroy data. One strikes at a time while all replicas are in sync, so nothing may be lost."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

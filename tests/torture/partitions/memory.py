@@ -1,7 +1,5 @@
 """Checks that the brokers' memory is bounded, and does not grow in a process that keeps running."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from statistics import median
 

@@ -1,7 +1,5 @@
 """One run: messages flow, brokers and servers fail in turn and at once, and the judge reads what the clients wrote down."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The engines that elect the brokers' leaders: three members each, on hosts of their own."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The progress and memory checks of a failure run fail when they should."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

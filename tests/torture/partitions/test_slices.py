@@ -1,7 +1,5 @@
 """A slice of the failure run of the small Kafka, on each engine. `make torture ARGS="--engine partitions"` is the whole."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -3,8 +3,6 @@
 Three nodes, each a broker and a controller. Compare failover, and not throughput: on a small machine the virtual machines starve.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

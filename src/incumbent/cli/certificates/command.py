@@ -1,7 +1,5 @@
 """``incumbent certificates``: make the certificates of a cluster's voters and clients, with the program `openssl`."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import ssl

@@ -1,7 +1,5 @@
 """`incumbent check`: judge a recorded history."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections.abc import Mapping, Sequence

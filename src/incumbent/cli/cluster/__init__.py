@@ -1,7 +1,5 @@
 """The verbs, options and help of ``incumbent cluster``."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """``incumbent cluster VERB``: forms, shows and changes a cluster, from any host that reaches a node."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

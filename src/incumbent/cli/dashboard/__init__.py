@@ -1,7 +1,5 @@
 """The options and help of ``incumbent dashboard``."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`incumbent dashboard`: reads the options, and connects the dashboard to what the other commands do."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

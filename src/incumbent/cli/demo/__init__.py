@@ -1,7 +1,5 @@
 """The options and help of ``incumbent demo``."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs `incumbent demo`: reads the options, prints the report, and returns the exit code. Examples print their own."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """``incumbent doctor`` examines an engine. ``incumbent engine bump`` ends its terms after its server was restored from a backup."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

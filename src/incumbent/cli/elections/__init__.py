@@ -1,7 +1,5 @@
 """The options and help of the commands that show or change one election."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Callable
 from typing import Final

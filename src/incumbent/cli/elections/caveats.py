@@ -4,8 +4,6 @@ Each function returns a sentence, or an empty string. The command has its result
 for an error of the engine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Awaitable, Collection

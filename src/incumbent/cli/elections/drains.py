@@ -1,7 +1,5 @@
 """Drains a candidate in one election, or a host in all, and reports what was seen. The dashboard uses this too."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

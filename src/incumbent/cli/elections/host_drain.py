@@ -1,7 +1,5 @@
 """Stores or removes the drain of one host in many elections, and finds out what the host still does there."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Finds the election that an operator means by a name from the program's code, such as ``lock/a`` for ``a``."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """What the command line shows and changes if an election coordinates partitions, a cache or a standby."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Explains a semaphore as a whole. The engine has an election for each of its slots, and one for its waiters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """``incumbent list`` and ``incumbent prune``: the commands that work on all elections of an engine."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """The help of ``incumbent run``. Its options are in `run/options.py`, because a file and Django's command use them too."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

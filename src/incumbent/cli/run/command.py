@@ -1,7 +1,5 @@
 """``incumbent run``: checks the arguments, runs the supervisor, and turns what happened into an exit code."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

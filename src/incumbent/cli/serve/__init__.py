@@ -1,7 +1,5 @@
 """The options and help of ``incumbent serve``, and how each value is read."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Callable
 from dataclasses import dataclass

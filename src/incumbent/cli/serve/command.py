@@ -1,7 +1,5 @@
 """``incumbent serve``: runs one voter of a cluster until the process is told to stop."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

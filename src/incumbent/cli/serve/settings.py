@@ -1,7 +1,5 @@
 """The settings of `incumbent serve`. Flags override environment variables, and these override the TOML file."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass

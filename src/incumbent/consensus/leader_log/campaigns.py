@@ -8,8 +8,6 @@ treat this as a hint, since a connection can also close for other reasons. They 
 order. A follower that gets a pre-vote before it has the hint itself keeps the request for a moment (`parked`) instead of refusing it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What a leader does whatever its messages look like: take requests, cut batches, measure, rank its followers. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, TypeVar
 

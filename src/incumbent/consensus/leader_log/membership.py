@@ -6,8 +6,6 @@ tell whether the change before is complete. (Systems that add or remove one serv
 they can elect two leaders, as Ongaro reported on raft-dev in 2015.)
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import LogEntry, Membership, MembershipChange, Placed, ReplicaRefusedReason, Role
 from incumbent.consensus.leader_log.messages import TimeoutNow, encode_membership
 from incumbent.consensus.leader_log.notes import NoteCode

@@ -1,7 +1,5 @@
 """What voters of every protocol say alike: parts of a snapshot, the request to take over, and memberships in the log. PURE."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, TypeVar
 
 import msgspec

@@ -3,8 +3,6 @@
 Other protocols use most of them, and add their own.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Self
 

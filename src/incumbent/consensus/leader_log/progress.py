@@ -12,8 +12,6 @@ An answer that is late may be lost, or wait behind a slow write or on a narrow l
 again on suspicion. It asks the follower with an empty message how far its log reaches, and continues from the answer.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field

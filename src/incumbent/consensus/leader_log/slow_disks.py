@@ -13,8 +13,6 @@ and times how long a majority of them takes to store it. That needs no message o
 Since release 0.7.0, a stored log can therefore have empty entries in the middle of a term, which earlier releases ignore.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.consensus.api import DurableRecord, LogEntry, Role

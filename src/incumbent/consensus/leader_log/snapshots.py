@@ -5,8 +5,6 @@ answered in time, the leader asks how much the follower has, and continues from 
 as it arrives. The snapshot counts only when all of it is durable.
 """
 
-from __future__ import annotations
-
 import zlib
 
 from incumbent.consensus.api import Blob, ReceivedBytes, Snapshot, SnapshotPiece

@@ -4,8 +4,6 @@ Protocols differ in how a voter comes to lead. Their states add what they promis
 The comment at a field says what always holds for it. `invariants()` checks that, and the simulator calls it after every step.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

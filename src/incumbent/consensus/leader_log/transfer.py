@@ -5,8 +5,6 @@ for it although they still hear the leader. If the target does not lead within a
 the transfer has failed and the leader takes proposals again (P54: a failed transfer blocks nothing).
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import ReplicaRefusedReason, Role
 from incumbent.consensus.leader_log.messages import TimeoutNow
 from incumbent.consensus.leader_log.notes import NoteCode

@@ -4,8 +4,6 @@ It keeps two rules. After it promised ballot 6, it accepts nothing below 6. And 
 before. So a proposer with promises of a quorum knows every value that may be chosen below its ballot.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import LogEntry
 from incumbent.consensus.leader_log import campaigns, leading
 from incumbent.consensus.paxos.messages import (

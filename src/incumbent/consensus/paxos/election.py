@@ -5,8 +5,6 @@ leader. Timeouts, hints of the leader's death and the order of campaigns are as 
 whatever it lacks, because it learns that from the promises. So a voter that alone reaches all others can lead them.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import Membership, ReceivedBytes, Role
 from incumbent.consensus.leader_log import campaigns, slow_disks, snapshots
 from incumbent.consensus.leader_log.messages import decode_membership, encode_membership

@@ -4,8 +4,6 @@ Names follow Lamport ("Paxos Made Simple"): a proposer sends Prepare and Accept,
 snapshot and the request to take over travel as in Raft.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 import msgspec

@@ -4,8 +4,6 @@ Its ballot has the promises of a quorum, so one round to the acceptors suffices 
 are proposed without waiting for the ones before.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import Membership, Role
 from incumbent.consensus.leader_log import leading, transfer
 from incumbent.consensus.leader_log import membership as changes

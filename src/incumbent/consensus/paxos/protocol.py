@@ -1,7 +1,5 @@
 """The entry of Multi-Paxos in the table of protocols. PURE."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.consensus.api import ConsensusProtocol

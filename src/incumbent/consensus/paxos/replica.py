@@ -3,8 +3,6 @@
 Only this file and `acceptor.on_prepare` compare the ballots of messages.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import (
     Event,
     MembershipProposed,

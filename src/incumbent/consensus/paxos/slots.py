@@ -14,8 +14,6 @@ count for the slots behind it. So it is proposed only once everything before it 
 itself. What has to wait for that is in `waiting`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 

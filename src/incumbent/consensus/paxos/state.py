@@ -3,8 +3,6 @@
 `term` is the ballot that this voter has promised. A leader's term is its own ballot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -9,8 +9,6 @@ A value of the highest ballot may be chosen, so it is proposed again. If nobody 
 be chosen there. When the no-op is applied, everything that earlier leaders had chosen is applied, too, and the leader serves.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from incumbent.consensus.api import LogEntry, Role

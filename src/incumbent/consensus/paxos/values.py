@@ -17,8 +17,6 @@ even, and a slot in which nothing acts has the odd term above the last one that 
 proposer takes such a slot for its own.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 import msgspec

@@ -10,8 +10,6 @@ leader.
 `leader_log/campaigns.py` says when a voter begins one.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import Role
 from incumbent.consensus.leader_log import campaigns, slow_disks
 from incumbent.consensus.leader_log.notes import NoteCode

@@ -4,8 +4,6 @@ Names and fields follow the paper (Ongaro and Ousterhout, "In Search of an Under
 version, figure 2). Pre-vote is in section 9.6 of Ongaro's dissertation, read rounds in section 6.4.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 import msgspec

@@ -1,7 +1,5 @@
 """Raft's entry in the table of protocols. PURE."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.consensus.api import ConsensusProtocol

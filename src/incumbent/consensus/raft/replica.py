@@ -4,8 +4,6 @@ Only this file compares the terms of messages. election.py, replication.py, snap
 term is settled. Only state.py changes role and membership.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.consensus.leader_log import campaigns, snapshots

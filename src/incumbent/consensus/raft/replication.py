@@ -3,8 +3,6 @@
 Raft sections 5.3 and 5.4.2; read rounds: dissertation 6.4.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import LogEntry
 from incumbent.consensus.leader_log import campaigns, leading, membership, transfer
 from incumbent.consensus.leader_log.notes import NoteCode

@@ -1,7 +1,5 @@
 """The state of one Raft voter: what it adds to that of every voter that copies a leader's log. PURE."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

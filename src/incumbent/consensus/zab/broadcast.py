@@ -3,8 +3,6 @@
 The same messages carry the history in phase 2, because a follower that is behind and one that is new lack the same thing: entries.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.leader_log import leading, transfer
 from incumbent.consensus.leader_log.progress import Progress
 from incumbent.consensus.quorum import reached

@@ -6,8 +6,6 @@ NEWEPOCH(e)          ->           accept (e, candidate), and store that
 a quorum, none of it newer: lead e, and bring all of them to my history (synchronisation.py)
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import Role
 from incumbent.consensus.leader_log import campaigns, slow_disks
 from incumbent.consensus.leader_log.notes import NoteCode

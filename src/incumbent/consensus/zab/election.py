@@ -4,8 +4,6 @@ This is Raft's pre-vote (dissertation 9.6), and `leader_log/campaigns.py` says w
 was cut off and comes back does not depose a healthy leader. Nothing here decides safety: `discovery.py` does.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import Role
 from incumbent.consensus.leader_log import campaigns, slow_disks
 from incumbent.consensus.quorum import VoteResult, vote_result

@@ -1,7 +1,5 @@
 """The follower's side of synchronisation and broadcast. `replica.py` has checked epoch and session. PURE."""
 
-from __future__ import annotations
-
 from incumbent.consensus.api import LogEntry
 from incumbent.consensus.leader_log import campaigns, leading
 from incumbent.consensus.zab.messages import Commit, LeaderPing, Mismatch, NewLeader, PingAnswer, Propose

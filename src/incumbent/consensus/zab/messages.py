@@ -5,8 +5,6 @@ one ordered connection there may be lost, doubled or reordered here. So each fol
 The leader repeats it in each message, and a follower ignores what was sent to its process before a restart.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 import msgspec

@@ -3,8 +3,6 @@
 Those about timeouts, transfers, snapshots and changes of voters are the same in every protocol (leader_log/notes.py).
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Any, Final, cast
 

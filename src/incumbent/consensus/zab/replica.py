@@ -3,8 +3,6 @@
 Only this file and `discovery.py` compare the epochs of messages, and only this file compares sessions.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.api import Role
 from incumbent.consensus.leader_log import campaigns, snapshots
 from incumbent.consensus.leader_log.messages import InstallSnapshot, InstallSnapshotReply, TimeoutNow

@@ -3,8 +3,6 @@
 `term` is the accepted epoch. A leader's term is the epoch that it leads, and an entry's is the epoch in which it was proposed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar, Final
 

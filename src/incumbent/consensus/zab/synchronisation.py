@@ -7,8 +7,6 @@ The follower keeps what agrees and deletes from the first difference on, never m
 entry, until the leader has sent it again. When NEWLEADER is durable on a quorum, the whole history is committed.
 """
 
-from __future__ import annotations
-
 from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.consensus.leader_log.progress import Progress
 from incumbent.consensus.zab import broadcast

@@ -11,8 +11,6 @@ Every process declares the same jobs, and one of them runs them. A new leader co
 stopped.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

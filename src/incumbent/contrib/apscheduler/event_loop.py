@@ -5,8 +5,6 @@ The loop still times each pass, so no run is recorded while it is blocked. Jobs 
 
 # ruff: noqa: SLF001  - APScheduler's schedulers and executors use each other's private members
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import threading

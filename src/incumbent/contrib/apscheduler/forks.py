@@ -2,8 +2,6 @@
 
 # ruff: noqa: SLF001  - neither APScheduler nor Python's pools have a public way to do this
 
-from __future__ import annotations
-
 import concurrent.futures
 import os
 import queue

@@ -6,8 +6,6 @@ A function's first job has the id `module:function`, as every job had in version
 These ids are stored data, so every release must compute the same ones.
 """
 
-from __future__ import annotations
-
 import inspect
 import pickle
 import re

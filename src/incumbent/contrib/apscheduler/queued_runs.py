@@ -6,8 +6,6 @@ But that thread iterates over the run times just before it calls the job, and a 
 
 # ruff: noqa: SLF001  - executors have no public way to drop a run
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

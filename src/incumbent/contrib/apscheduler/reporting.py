@@ -2,8 +2,6 @@
 
 # ruff: noqa: SLF001  - a store's public methods need the scheduler's lock, which a stuck pass holds
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

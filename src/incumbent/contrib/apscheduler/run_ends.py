@@ -3,8 +3,6 @@
 A result is the executor's own exception, or the events of the runs that were submitted together.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -2,8 +2,6 @@
 
 # ruff: noqa: SLF001  - APScheduler's stores have no public hook for this
 
-from __future__ import annotations
-
 import pickle
 import pickletools
 from collections.abc import Callable

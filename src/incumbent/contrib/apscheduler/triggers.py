@@ -1,7 +1,5 @@
 """Compares APScheduler's triggers across processes, and continues one from a recorded run."""
 
-from __future__ import annotations
-
 import re
 import time
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Tells Django the app's name and label, and registers its system check."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 from typing import Any
 

@@ -3,8 +3,6 @@
 An engine in the test database would keep Django from dropping that database, and an in-memory one cannot hold it.
 """
 
-from __future__ import annotations
-
 import atexit
 import shutil
 import sys

@@ -4,8 +4,6 @@ Importing this module wraps `ExceptionReporter.get_traceback_data`. A reporter o
 setting, and would replace the project's.
 """
 
-from __future__ import annotations
-
 import traceback
 from types import FrameType
 from typing import Any, Final

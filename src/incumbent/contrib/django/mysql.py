@@ -1,7 +1,5 @@
 """Builds the engine's URL from a Django project's MySQL settings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import quote, urlencode

@@ -1,7 +1,5 @@
 """Detects Django processes that load the project but should not run its scheduled jobs."""
 
-from __future__ import annotations
-
 import os
 import sys
 import traceback

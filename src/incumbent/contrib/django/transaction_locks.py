@@ -5,8 +5,6 @@ with a savepoint, and skipped after one of them raises. So this wraps the method
 backend ends a transaction. It changes only the connection objects on which a lock is requested.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial

@@ -5,8 +5,6 @@
 Each line says what happened to one node and what the clients noticed. At the end a judge reads the histories of nodes and clients.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -1,7 +1,5 @@
 """A client of the cache. It knows the addresses of some nodes, and learns the rest from them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import Final

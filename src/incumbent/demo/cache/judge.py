@@ -4,8 +4,6 @@
 - No read was older than a confirmed write: one copy of each key, asked one thing at a time, could have given all answers.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from pathlib import Path

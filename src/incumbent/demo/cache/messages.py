@@ -1,7 +1,5 @@
 """What clients and nodes of the cache send each other, and what nodes write down for the judge. All of it is lines of JSON."""
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -1,7 +1,5 @@
 """One node of the cache: ``python -m incumbent.demo.cache.node URL NAME HOST:PORT DATABASE HISTORY``."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

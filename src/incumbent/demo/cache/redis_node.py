@@ -3,8 +3,6 @@
 It supports GET, SET with EX or PX, SETEX and DEL. Values are in memory only, so a slot that moves starts empty.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import sys

@@ -1,7 +1,5 @@
 """The server's side of RESP, the wire format of Redis."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

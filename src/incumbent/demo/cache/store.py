@@ -1,7 +1,5 @@
 """The database behind the cache: slow, and closed to nodes that have lost a key."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor

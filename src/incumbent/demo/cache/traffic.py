@@ -1,7 +1,5 @@
 """Clients that read and write all the time, and what they saw."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from random import Random

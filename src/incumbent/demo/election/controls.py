@@ -1,7 +1,5 @@
 """The faults that a viewer of `incumbent demo --web` can inject and repair."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

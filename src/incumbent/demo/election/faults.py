@@ -1,7 +1,5 @@
 """Injects the demo's faults, and measures how long each failover takes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Ends the guardians of the demo's workers. A guardian outlives its worker, so the demo must end it separately."""
 
-from __future__ import annotations
-
 import os
 import select
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Starts, signals and ends the demo's processes: three workers and the resource."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Lets a worker of the demo lose its connections to chosen ports, so a partition needs no root."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """The interface through which the fault-injection tests use `incumbent.Recorder`."""
 
-from __future__ import annotations
-
 from incumbent.leadership.events import TermEvent
 from incumbent.leadership.reports import recorder as public
 

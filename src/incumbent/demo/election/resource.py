@@ -4,8 +4,6 @@ A request is one JSON line {"token": …, "note": …}; the answer is one JSON l
 are one transaction (incumbent.fencing.sqlite). The process prints the time at which it first accepts a token: the end of a failover.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socketserver

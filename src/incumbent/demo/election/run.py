@@ -1,7 +1,5 @@
 """Runs the demo: starts the nodes, injects all four faults in each round, and checks the recorded history."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Prints the demo's progress: a line for each failover, and on a terminal a table of the nodes below them."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING, Final, Protocol, TextIO
 

@@ -9,8 +9,6 @@ It reads commands from standard input, one a line, and writes events to standard
     hold        pass the check, then wait for "go" before the write (the demo stops the process meanwhile); then write, and check again
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ At the end, each symbol's trades, responses and market data are compared with th
 interrupted.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

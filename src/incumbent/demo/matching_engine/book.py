@@ -10,8 +10,6 @@ An order is a line of text::
 The first output repeats the order, so the outputs alone tell the whole history.
 """
 
-from __future__ import annotations
-
 import json
 from bisect import insort
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Market data: the book's depth and the last trades, from the outputs alone. It sees no order before the book has answered it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

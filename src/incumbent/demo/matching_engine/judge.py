@@ -1,7 +1,5 @@
 """Compares what clients and the feed saw with one book that was never interrupted."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import Counter, defaultdict

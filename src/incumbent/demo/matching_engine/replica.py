@@ -1,7 +1,5 @@
 """One node: ``python -m incumbent.demo.matching_engine.replica URL NODE HOST:PORT DIRECTORY``."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -5,8 +5,6 @@
 At the end a judge reads what the clients wrote down: no acknowledged message may be lost or doubled, and no offset may read differently.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -1,7 +1,5 @@
 """A broker: ``python -m incumbent.demo.message_log.broker URL NODE HOST:PORT DIRECTORY [ADDRESS]``."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from itertools import islice

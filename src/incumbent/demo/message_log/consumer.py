@@ -1,7 +1,5 @@
 """Reads the committed messages of a topic, in the order of each partition, and says where to continue."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from typing import Final, NamedTuple

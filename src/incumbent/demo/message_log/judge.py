@@ -8,8 +8,6 @@ A history is one JSON object a line. Every message is another one::
     {"event": "complete", "client": "c2", "partition": 3, "offset": 41}       this reader began at 0 and read all below
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterable

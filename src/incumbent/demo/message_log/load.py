@@ -1,7 +1,5 @@
 """Producers and consumers of the demo, which write down for the judge what they do and see."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import aclosing

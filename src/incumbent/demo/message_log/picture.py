@@ -1,7 +1,5 @@
 """Who led each partition when, as text."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.demo.message_log.requests import TOPICS, partitions_of

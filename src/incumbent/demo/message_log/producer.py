@@ -1,7 +1,5 @@
 """Sends messages to the partitions of topics. Each is appended once, also when an answer is lost and a broker dies."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The brokers' network, for the demo: all connections to a broker go through its relay, so that it can be cut off without root."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from functools import partial

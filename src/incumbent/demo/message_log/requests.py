@@ -1,7 +1,5 @@
 """What producers and consumers ask a broker, and which partition a message belongs to."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Mapping
 from typing import Final

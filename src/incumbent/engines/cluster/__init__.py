@@ -12,8 +12,6 @@ The limits of ``incumbent serve``, such as ``stored_bytes_max``, are options too
 For both: ``tls_certificate``, ``tls_key`` and ``tls_ca``, three PEM files.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 

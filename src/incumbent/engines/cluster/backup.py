@@ -9,8 +9,6 @@ A restore also writes the file `restored.incarnation` next to the backup, with t
 folder. Releases before 0.5.0 ignore it.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 import time

@@ -4,8 +4,6 @@ Every node's hello lists the voters with which its cluster was formed. Their IDs
 cluster even if another one has the same names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 This process has no voter, so it asks any voter that the reference names, and follows its hints to the leader.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.api import Ref

@@ -4,8 +4,6 @@ Everything but a write of cells is idempotent by construction, so a lost answer 
 is settled by what the cells themselves tell (`cells.Trace`); where they cannot tell, the outcome stays unknown.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence

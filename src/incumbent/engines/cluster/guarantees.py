@@ -6,8 +6,6 @@ Why the engine is built as it is:
 - Leaders write down what is left of each lease. Otherwise each change of leaders would give a dead holder a whole TTL again.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.api import Guarantees

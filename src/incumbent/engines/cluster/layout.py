@@ -13,8 +13,6 @@ by their create revisions. The version of a cell is the version of its key, whic
 its version never decreases.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

@@ -3,8 +3,6 @@
 `connect` uses an embedded voter or a remote cluster. Tests use a machine in memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from typing import Protocol, runtime_checkable

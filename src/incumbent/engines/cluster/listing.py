@@ -1,7 +1,5 @@
 """List, prune and announce the groups of a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ was sent before it then has no effect. The first member is the one with the lowe
 keys tells whether a member is the first: no key was created before its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Raises the incarnation of the built-in cluster, for operators."""
 
-from __future__ import annotations
-
 from incumbent.engines.cluster import RemoteSettings, read_settings
 from incumbent.engines.cluster.remote import open_remote
 

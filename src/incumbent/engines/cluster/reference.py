@@ -1,7 +1,5 @@
 """The reference of a session: the cluster, its voters, and the lease. A process that has it can end the session."""
 
-from __future__ import annotations
-
 from incumbent.engines.reference import PackedReference
 from incumbent.ids import LeaseId
 

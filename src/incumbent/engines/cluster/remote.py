@@ -1,7 +1,5 @@
 """Connects to a cluster whose voters run in other processes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from functools import partial

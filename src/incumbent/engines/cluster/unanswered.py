@@ -4,8 +4,6 @@ A member that leaves can put a mark that voids delayed joins. Marks last as long
 lock name would fill the cluster. A mark is only needed if a join of that session and group is unanswered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

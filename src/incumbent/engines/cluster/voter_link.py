@@ -1,7 +1,5 @@
 """Connects the engine to a voter that runs in this process."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack
 from typing import Final

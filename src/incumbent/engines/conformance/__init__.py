@@ -11,8 +11,6 @@ Write an `EngineHarness` for your engine and run every check against it. With py
 or all at once: ``await check_engine(MyHarness())``. The suite itself does not need pytest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 

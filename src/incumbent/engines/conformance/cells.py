@@ -1,7 +1,5 @@
 """Checks of cells: versions rise, expected versions are compared, writes are atomic, and a former leader's write is refused."""
 
-from __future__ import annotations
-
 import asyncio
 
 from incumbent.engines.api import CELL_BYTES_MIN, Cell, CellWrite, Claimed, Engine

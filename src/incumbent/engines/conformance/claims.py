@@ -1,7 +1,5 @@
 """Checks of claims: only the first live member leads, no wake-up is missed, and tokens rise."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import dataclass, field

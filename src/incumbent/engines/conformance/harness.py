@@ -3,8 +3,6 @@
 A harness starts *services*. All checks may share one service, because each check uses names of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import secrets

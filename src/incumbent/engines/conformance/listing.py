@@ -1,7 +1,5 @@
 """Checks of the optional methods that list, prune and announce groups. An engine without them passes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress

@@ -1,7 +1,5 @@
 """Checks of members: one for each session and group, in join order, under names that never interact."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Odd names for tests of engines and output: a careless key, path, pattern, page or terminal would misread them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.api import NAME_BYTES_MAX

@@ -1,7 +1,5 @@
 """Checks of progress: after a holder dies, another client leads and writes within a bound."""
 
-from __future__ import annotations
-
 from incumbent.engines.api import CellWrite, Engine, Member
 from incumbent.engines.conformance.harness import (
     Lab,

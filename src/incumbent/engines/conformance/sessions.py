@@ -1,7 +1,5 @@
 """Checks of sessions: opened once, alive as long as promised, ended from any process, with all their members."""
 
-from __future__ import annotations
-
 import asyncio
 
 from incumbent.engines.api import REF_BYTES_MAX, TTL_MAX_S, TTL_MIN_S, Engine, Session, Waiting

@@ -1,7 +1,5 @@
 """Checks of watches: a wake-up for every change after the cursor, and WatchLost at the end."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from incumbent.engines.api import CellWrite

@@ -6,8 +6,6 @@ Without a prefix, or with one, elections lie where etcd's own lie: ``etcdctl ele
 Optional: a login (``etcd://user:password@…``), ``names=plain``, and TLS: ``tls=1`` or ``tls_ca``, ``tls_certificate``, ``tls_key``.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from incumbent.engines.api import Engine

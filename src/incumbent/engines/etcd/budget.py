@@ -4,8 +4,6 @@ etcd has no limit for the keys of a lease. It deletes them all in one step, duri
 reports them to each watcher in one response. A move also has to list them in one response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ each endpoint grants a lease, and the others look it up. A deposed leader may mi
 known to the others.
 """
 
-from __future__ import annotations
-
 import secrets
 from contextlib import AsyncExitStack
 from typing import Final

@@ -3,8 +3,6 @@
 A faulty etcd answers some questions only, and an ordinary user may not ask all. The findings follow from the answers that came.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """End sessions on an etcd for the guardian, by the reference alone."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.api import Ref

@@ -4,8 +4,6 @@ All requests but a write of cells are idempotent, so a lost answer is asked for 
 show whether it was done. Where they cannot, the outcome stays unknown.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ When an endpoint does not answer in time, the next request goes to the next one.
 EngineUnavailable means certainly not done, OutcomeUnknown means sent and not answered.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator

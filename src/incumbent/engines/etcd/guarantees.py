@@ -7,8 +7,6 @@ Why the engine is built as it is:
 - A leave records its revision, so that a join which arrives late is void.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.api import Guarantees

@@ -6,8 +6,6 @@ once new tokens are sure to be higher: when the backup was restored with raised 
 has raised the incarnation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

@@ -19,8 +19,6 @@ share a key (P5). With `plain` a group's name stands as it is: so elections of o
 Then a group's keys may lie below those of another group. Only keys one level below a group are its members.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from dataclasses import dataclass

@@ -13,8 +13,6 @@ one it had before, so that anyone can end a session in the middle of a move. Onl
 at a time should renew a session, because another one can't tell whether a move has finished.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

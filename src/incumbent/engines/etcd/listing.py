@@ -1,7 +1,5 @@
 """List the groups below a prefix, and prune one."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Log in to an etcd, and again when the token has expired."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ A mark makes a delayed join void (`Groups.join`). The single mark does that for 
 at that moment have to be repeated. The more calls are in flight, the less often it is written.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.ids import LeaseId

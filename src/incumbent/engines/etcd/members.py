@@ -5,8 +5,6 @@ leads. A claim or a guarded write compares all create revisions of the group in 
 libraries, as `etcdctl elect`, stand in the same queue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, cast

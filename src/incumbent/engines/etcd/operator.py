@@ -1,7 +1,5 @@
 """Raise the incarnation, which an operator does after an etcd was restored from a backup, or replaced."""
 
-from __future__ import annotations
-
 from incumbent.engines.etcd import parse
 from incumbent.engines.etcd.gateway import Gateway
 from incumbent.engines.etcd.history import EtcdHistory

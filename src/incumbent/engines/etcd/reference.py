@@ -4,8 +4,6 @@ It ends with the key prefix, which is needed to find the session's current lease
 after a rollback, `resume=` can have to wait for the TTL once.
 """
 
-from __future__ import annotations
-
 from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.engines.reference import PackedReference
 from incumbent.ids import LeaseId

@@ -4,8 +4,6 @@ The form depends on the version. Up to 3.5 a refusal is ``{"error":"…","code":
 stream ``{"error":{…}}``. Proxies answer in HTML or plain text, and so does etcd's HTTP server in front of the gateway.
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum, auto
 from typing import Any, Final, TypeAlias

@@ -1,7 +1,5 @@
 """Read the URL of an etcd: endpoints, login, certificates, and the prefix of its keys."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -3,8 +3,6 @@
 The gateway needs a connection for each stream. Thousands of them would use up the process's file descriptors.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Sequence

@@ -3,8 +3,6 @@
 Each row names, for each minor version, the first release without the fault. Minor versions before and between them never got a fix.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple

@@ -7,8 +7,6 @@ Silence doesn't show either whether a balancer has forgotten the stream's own co
 stream that has been silent for long, while etcd's revision rose, is replaced.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence

@@ -3,8 +3,6 @@
 Bytes are base64, 64-bit numbers are text, and zeros are left out (Protocol Buffers' JSON mapping).
 """
 
-from __future__ import annotations
-
 from base64 import b64decode
 from binascii import b2a_base64
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ Without a namespace: the pod's own, or the context's. Without a kubeconfig: the 
 $KUBECONFIG or ~/.kube/config.
 """
 
-from __future__ import annotations
-
 import os
 from importlib.util import find_spec
 from pathlib import Path

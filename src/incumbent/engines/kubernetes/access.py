@@ -1,7 +1,5 @@
 """Find the API server and its credentials: by the pod's service account, or by a kubeconfig."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Run the engine's calls: repeat after a conflict, finish when the caller is cancelled, refuse after `close`."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

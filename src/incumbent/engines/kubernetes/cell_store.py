@@ -1,7 +1,5 @@
 """Read and write cells, and find out what became of a write whose answer was lost."""
 
-from __future__ import annotations
-
 import base64
 import secrets
 from collections.abc import Sequence

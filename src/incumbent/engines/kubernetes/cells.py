@@ -13,8 +13,6 @@ of b's attempt, and then updates the Lease. Now b's update fails, because the ve
 piece by then, it never will.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

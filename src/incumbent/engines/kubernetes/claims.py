@@ -14,8 +14,6 @@ A waiter can be skipped until it claims. The label `SKIPPABLE` is set only by th
 removed before it takes the election. Those updates and a skip all compare the version of the member's Lease, so only one can win.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

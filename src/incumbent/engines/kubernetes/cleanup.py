@@ -4,8 +4,6 @@ Tokens and cell versions are revisions of the whole cluster, so they keep rising
 A deletion compares the Lease's version, and therefore loses against any claim or write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Mapping, Sequence

@@ -4,8 +4,6 @@
 long as Retry-After says, if that fits before the deadline (P49); after a 401 the credentials are read again once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping

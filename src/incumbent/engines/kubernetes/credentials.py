@@ -3,8 +3,6 @@
 The kubelet replaces a pod's token regularly, and other tools replace certificates.
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Examine an API server for `incumbent doctor`: whether its revisions can be tokens, and which rights are missing."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from typing import Final

@@ -1,7 +1,5 @@
 """End sessions on Kubernetes for the guardian, by the reference alone."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

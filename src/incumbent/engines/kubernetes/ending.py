@@ -16,8 +16,6 @@ would have to change.
 An etcd without space accepts deletions only. Then steps 1 and 2 are left out. Guarded writes fail there anyway.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Final

@@ -1,8 +1,6 @@
 """The engine on Kubernetes Leases. See `leases` for the format of a Lease, `claims` for elections, `ending` for the end of members
 and sessions, `cells` for cells."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import secrets

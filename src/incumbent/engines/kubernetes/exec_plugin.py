@@ -4,8 +4,6 @@ The plugin runs on a thread, ahead of the expiry. Requests keep using the previo
 the server decides whether they are still valid.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

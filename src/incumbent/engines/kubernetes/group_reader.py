@@ -3,8 +3,6 @@
 The group comes from a list, or from what the informer has seen up to a revision. Both show it at one moment.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

@@ -7,8 +7,6 @@ Why the engine is built as it is:
 - Only a `Status` object counts as the API server's answer: a 404 may come from a proxy.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.api import Guarantees

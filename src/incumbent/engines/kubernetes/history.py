@@ -4,8 +4,6 @@ A restored etcd has lost the terms that began after the backup, and may give out
 it leads nothing until an operator has raised the incarnation, even when new writes have brought the revision above the old one.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.errors import IncarnationChanged

@@ -4,8 +4,6 @@ An API server sends the events of a watch in the order of their revisions, witho
 the informer knows the namespace as it was at that write or later, without asking.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Iterable

@@ -1,7 +1,5 @@
 """Create a member's Lease, over all attempts of one call."""
 
-from __future__ import annotations
-
 from incumbent.engines.api import Member
 from incumbent.engines.kubernetes import ending
 from incumbent.engines.kubernetes.claims import written_down

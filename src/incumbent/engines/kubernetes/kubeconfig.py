@@ -1,7 +1,5 @@
 """Read a context from a kubeconfig. $KUBECONFIG may name several files: then the first definition counts, as with kubectl."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -16,8 +16,6 @@ Releases before the one in parentheses ignore these labels and annotations:
                  the annotation PROBED (0.7.0)      written by a probe: see `engines.expiry`
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

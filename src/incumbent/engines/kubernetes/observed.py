@@ -1,7 +1,5 @@
 """Applies `engines.expiry` to Leases."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.expiry import Sighting, Sightings

@@ -1,7 +1,5 @@
 """Raise the incarnation of a namespace, which an operator does after the cluster's etcd was restored from a backup."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

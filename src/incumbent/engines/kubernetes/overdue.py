@@ -1,7 +1,5 @@
 """Keeps the marks of `engines.expiry` in an annotation of a session's Lease. The server's clock is its Date header."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime

@@ -1,8 +1,6 @@
 """The reference to a session on Kubernetes: where this host finds the credentials, and the session's Lease. Holds no credentials
 itself."""
 
-from __future__ import annotations
-
 from incumbent.engines.kubernetes.leases import SESSION
 from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.engines.reference import PackedReference

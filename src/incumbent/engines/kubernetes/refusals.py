@@ -4,8 +4,6 @@ The API server describes errors in a Status object. An error without one comes f
 about a Lease. Example: a proxy's 404 does not mean that the Lease was deleted.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final

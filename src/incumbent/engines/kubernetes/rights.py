@@ -1,7 +1,5 @@
 """Find out which rights this user lacks, before anything is written."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Read the URL of a Kubernetes namespace, and find the kubeconfig when the URL names none."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

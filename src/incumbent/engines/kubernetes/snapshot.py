@@ -1,7 +1,5 @@
 """The members, sessions and election of a group at one revision, from a list of Leases."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Self
 

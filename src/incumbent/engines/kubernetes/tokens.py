@@ -7,8 +7,6 @@ Dropping three digits could give two terms one token. So a term only begins if t
 than its token. Every later term reads a version that is at least as new as that write, even if the Lease was deleted in between.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.kubernetes.leases import Lease, token_of, version_of

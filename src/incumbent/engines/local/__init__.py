@@ -8,8 +8,6 @@ SQLite stores the state, datagrams wake waiting processes, and the kernel tells 
 records the boot in which it was used: sessions of an earlier boot are over, because all their processes are dead.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Identifies the boot and the clock: BOOTTIME values are only comparable within one boot, and with the same offset."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final

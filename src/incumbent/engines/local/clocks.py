@@ -7,8 +7,6 @@ Releases up to 0.6.0 record no offset, and only open a session if `meta.time_nam
 keeps its value while a session of that namespace remains, and then passes to the namespace of another session.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

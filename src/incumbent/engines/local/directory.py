@@ -13,8 +13,6 @@ The database uses WAL with synchronous=FULL: one fsync for each commit, and read
 0.25 ms, and at 0.8 to 1.0 ms with a rollback journal.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

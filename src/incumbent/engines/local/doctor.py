@@ -1,7 +1,5 @@
 """Examines a local directory for `incumbent doctor`: SQLite and the disk."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

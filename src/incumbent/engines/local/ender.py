@@ -1,7 +1,5 @@
 """Ends local sessions by reference, for the guardian."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

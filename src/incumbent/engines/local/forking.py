@@ -9,8 +9,6 @@ For example, with a database that stays open over the fork:
 So every database is closed before a fork. Parent and child open it again when they need it.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

@@ -8,8 +8,6 @@ Why the engine is built as it is:
 - The database file is never opened directly: closing such a descriptor would drop SQLite's locks.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.api import Guarantees

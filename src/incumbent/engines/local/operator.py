@@ -1,7 +1,5 @@
 """Raises the incarnation of a directory, after a move from another engine."""
 
-from __future__ import annotations
-
 from incumbent.engines.local import read_settings
 from incumbent.engines.local.engine import LocalEngine
 

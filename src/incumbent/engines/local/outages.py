@@ -11,8 +11,6 @@ A process can't tell an outage from losing the race for the lock, and many proce
 records each extension, and a session gets no other until it has renewed.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """References to local sessions: directory, database and session."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import PurePath
 from typing import Final

@@ -1,7 +1,5 @@
 """Opens the directory, opens it again after it was deleted, and translates the errors of SQLite."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Callable

@@ -10,8 +10,6 @@
 `directory` lists the files next to the database.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 APPLICATION_ID: Final = 0x696E6362  # "incb": identifies our databases by the file's header

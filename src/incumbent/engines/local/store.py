@@ -5,8 +5,6 @@ reads the clock, and then one snapshot, so its answer was true at that time. Bef
 expired sessions.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 import sqlite3

@@ -7,8 +7,6 @@ A datagram means "look again at everything you watch". So a full queue loses not
 after our change. A datagram also names the groups that changed, so that their watches wake without looking first.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

@@ -1,7 +1,5 @@
 """The open watches of one engine, and the processes whose death they wait for."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

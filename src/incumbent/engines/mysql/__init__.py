@@ -6,8 +6,6 @@ Each request is one statement in autocommit mode, so a paused client never holds
 which a proxy or a failover loses.
 """
 
-from __future__ import annotations
-
 from incumbent.engines.api import Engine
 from incumbent.engines.mysql.settings import OPTIONS, MysqlSettings
 from incumbent.system.requirements import require

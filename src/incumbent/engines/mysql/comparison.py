@@ -4,8 +4,6 @@ Every MariaDB has the same server_id by default, and a copied MySQL the same UUI
 which needs no privilege and is not replicated. Two hosts that see the same lock are one server.
 """
 
-from __future__ import annotations
-
 import secrets
 from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """One connection, on which PyMySQL runs in a thread of its own, and the meaning of its errors."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -1,7 +1,5 @@
 """Examines a MySQL or MariaDB server for `incumbent doctor`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Ends MySQL sessions by reference, for the guardian."""
 
-from __future__ import annotations
-
 from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.engines.mysql.store import MysqlStore
 from incumbent.engines.records.ender import RecordEnder

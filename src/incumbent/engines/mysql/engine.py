@@ -1,7 +1,5 @@
 """Opens a `RecordEngine` on a MySQL table."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

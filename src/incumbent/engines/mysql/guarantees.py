@@ -1,7 +1,5 @@
 """What a server reports about itself, and which guarantees follow from that. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final

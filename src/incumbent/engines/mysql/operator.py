@@ -1,7 +1,5 @@
 """Raises the incarnation of a MySQL engine, for operators."""
 
-from __future__ import annotations
-
 from incumbent.engines.mysql import check_driver
 from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.engines.records.restores import VerifiedStore

@@ -3,8 +3,6 @@
 PyMySQL's own reader handles neither escapes nor comments at the end of a line, which changes passwords.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

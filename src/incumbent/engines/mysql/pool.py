@@ -1,7 +1,5 @@
 """Runs statements on a few connections to the first usable host. It never repeats one."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket

@@ -1,7 +1,5 @@
 """Parses mysql:// URLs, including those of other libraries."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

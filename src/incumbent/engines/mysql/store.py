@@ -2,8 +2,6 @@
 
 # ruff: noqa: S608 - the settings validate the table's name
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ It uses no advisory locks and no sequences, which connection pools and failovers
 seen the session's renewal counter unchanged for a whole TTL: see `engines.expiry`.
 """
 
-from __future__ import annotations
-
 from incumbent.engines.api import Engine
 from incumbent.engines.postgres.settings import OPTIONS, PostgresSettings
 from incumbent.system.requirements import require

@@ -11,8 +11,6 @@ caller that it concerns. If the response is lost, every write in the batch has a
 have that effect too, because it closes the connection after an error.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from dataclasses import replace

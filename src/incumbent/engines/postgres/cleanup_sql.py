@@ -9,8 +9,6 @@ These functions are optional and have their own digest, so a role that cannot cr
 
 # ruff: noqa: S608  - values are passed as arguments or escaped literals
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

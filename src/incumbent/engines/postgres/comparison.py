@@ -3,8 +3,6 @@
 A promoted standby keeps its primary's system identifier, so that cannot tell two primaries apart. Their start times can.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A transaction is sent as one text with its values in it. So it takes one round t
 to another backend. Frequent queries use libpq directly, because psycopg's cursor takes as long as the server itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import math

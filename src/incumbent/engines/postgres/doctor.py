@@ -1,7 +1,5 @@
 """Examines a PostgreSQL server for `incumbent doctor`: version, settings, standbys, counters."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S

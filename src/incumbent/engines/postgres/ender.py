@@ -1,7 +1,5 @@
 """Ends PostgreSQL sessions by reference, for the guardian."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -10,8 +10,6 @@ Why the engine is built as it is:
 - A warning that the wait for the standby was cancelled is an unknown outcome, not a success.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Remembers how far a PostgreSQL server had come, to detect that it lost data or an older copy replaced it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

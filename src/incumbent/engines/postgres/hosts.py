@@ -3,8 +3,6 @@
 Each server gets its share of the timeout, so that a silent one leaves time for the next. The server that worked last is tried first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

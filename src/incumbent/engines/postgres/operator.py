@@ -1,7 +1,5 @@
 """Raises the incarnation of a PostgreSQL engine, for operators."""
 
-from __future__ import annotations
-
 from incumbent.engines.postgres import queries
 from incumbent.engines.postgres.engine import prepare
 from incumbent.engines.postgres.hosts import PostgresHosts

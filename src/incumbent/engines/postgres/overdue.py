@@ -6,8 +6,6 @@ The first mark is another, because release 0.6.0 can't read a mark with more fie
 
 # ruff: noqa: S608  - values are passed as escaped literals
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The operations as queries, and the meaning of their replies. The SQL is in `functions`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass

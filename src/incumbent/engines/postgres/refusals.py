@@ -1,7 +1,5 @@
 """Translates errors of PostgreSQL, for statements that were not committed."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

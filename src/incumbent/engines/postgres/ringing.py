@@ -15,8 +15,6 @@ the start time differs, so a mark whose deletion may have been lost is void.
 
 # ruff: noqa: S608  - these texts are ours: values come in as the functions' arguments
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import replace
 from typing import Final

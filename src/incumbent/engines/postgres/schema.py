@@ -32,8 +32,6 @@ Besides the operations in `functions` and `cleanup_sql`, the schema has these op
     ringing (0.6.0)       variants of the operations for busy locks. They have new names after 0.8.0, and store the same rows.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import psycopg

@@ -1,7 +1,5 @@
 """Parses postgresql:// URLs into the settings of the engine and of libpq."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias, cast, get_args

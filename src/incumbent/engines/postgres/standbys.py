@@ -1,7 +1,5 @@
 """Follows the server's replication: which guarantees its settings allow, and how long to wait after a promotion."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

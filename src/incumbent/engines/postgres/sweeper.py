@@ -4,8 +4,6 @@ This is done in batches, so a lock cycle needs no additional round trip. A mark 
 therefore kept if this client has sent a join for that group and got no answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

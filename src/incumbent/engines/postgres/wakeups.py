@@ -1,7 +1,5 @@
 """Notifications of changed groups, on a connection with LISTEN. Behind a pool that works by transaction LISTEN has no effect."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final

@@ -8,8 +8,6 @@ Until a client that sees the real one has adopted this server run, the others us
 client therefore finds the run unseen, and records its timeline before it leads.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 PROBE: Final = b"""SELECT WHERE

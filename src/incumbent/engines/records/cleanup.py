@@ -3,8 +3,6 @@
 Deletions are batched. The floor is raised first, so that tokens still rise when a name is used again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Ends the sessions of a `RecordEngine` by reference, for the guardian."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from incumbent.engines.api import Ref

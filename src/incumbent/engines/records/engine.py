@@ -1,7 +1,5 @@
 """The engine protocol on a `RecordStore`."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reads the records of groups, and changes them by compare-and-swap."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, TypeAlias

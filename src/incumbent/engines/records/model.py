@@ -3,8 +3,6 @@
 These are stored data: a change that earlier releases can't ignore needs a new FORMAT.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from hashlib import sha256
 from typing import Any, Final, TypeAlias, TypeVar

@@ -4,8 +4,6 @@ A member near the front of a queue polls quickly after a change, because the nex
 back sleeps until the queue's pace should have halved its distance, and receives the group's record only when it has.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextvars import Context

@@ -18,8 +18,6 @@ must first stay unchanged for the longest session's time. That keeps two servers
 alternating, and lets holders notice that the address has moved.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Opens, renews and ends sessions. A client ends a session whose version it has seen unchanged for a whole TTL."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The interface that a store implements for `RecordEngine`. Internal, and may change. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, Protocol, TypeAlias
 

@@ -3,8 +3,6 @@
 redis://user:password@host:6379/0?accept=advisory&namespace=incumbent
 """
 
-from __future__ import annotations
-
 from incumbent.engines.api import Engine
 from incumbent.engines.redis.settings import OPTIONS, RedisSettings
 

@@ -3,8 +3,6 @@
 A former primary that still accepts writes shares its data and a replication ID with its successor, so only run IDs count.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """A connection to a Redis server after the login, and the translation of the server's errors."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

@@ -1,7 +1,5 @@
 """Examines a Redis server for `incumbent doctor`: version, settings, rights, replicas."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

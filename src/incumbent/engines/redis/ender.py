@@ -1,7 +1,5 @@
 """Ends Redis sessions by reference, for the guardian."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

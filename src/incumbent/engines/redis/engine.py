@@ -1,7 +1,5 @@
 """The Redis engine: runs each operation as a script, and translates the answer."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence

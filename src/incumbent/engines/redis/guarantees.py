@@ -15,8 +15,6 @@ Why the engine is built as it is:
 - redis-py repeats requests without telling whether the first one was sent, so the engine speaks the protocol itself.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

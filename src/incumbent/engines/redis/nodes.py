@@ -1,7 +1,5 @@
 """Connects to the server in the URL, or to any working node of its Redis Cluster, but never to a server outside it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextvars import Context
 from functools import partial

@@ -1,7 +1,5 @@
 """Raises the incarnation of a Redis engine, for operators."""
 
-from __future__ import annotations
-
 from incumbent.engines.redis import scripts
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.settings import RedisSettings

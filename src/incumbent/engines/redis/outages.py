@@ -15,8 +15,6 @@ key, has the number of revivals since it was last known to renew. A holder of an
 number, but the next script that finds its key without the flag `revived` does: a revival, or the claim of a waiter.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import cache

@@ -1,7 +1,5 @@
 """Runs scripts on one pipelined connection: with a timeout, safe to cancel, and never unclear whether a script may have run."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

@@ -7,8 +7,6 @@ This needs a client that saw the lost data. It stores its wait on the server, wh
 start a wait by themselves after a failover, or a restart from a snapshot.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Final
 

@@ -4,8 +4,6 @@ An open connection stays on the old primary when a name or a proxy moves, and th
 sign of the failover is that the promoted replica no longer follows it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.system.clock import BoottimeClock

@@ -1,7 +1,5 @@
 """The rights that the engine's user needs on the server."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.redis.settings import RedisSettings

@@ -1,7 +1,5 @@
 """Finds the primary through Redis Sentinel, and closes the connections to a former primary."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from contextvars import Context

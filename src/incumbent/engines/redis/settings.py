@@ -1,7 +1,5 @@
 """Parses redis:// URLs. Imports little, because the guardian imports it."""
 
-from __future__ import annotations
-
 import re
 import ssl
 import sys

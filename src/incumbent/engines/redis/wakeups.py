@@ -1,7 +1,5 @@
 """Notifications of changed groups: the scripts PUBLISH, and one connection SUBSCRIBEs. Redis does not announce expired sessions."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 It needs no client library, and never sends a request twice.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

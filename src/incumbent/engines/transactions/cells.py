@@ -5,8 +5,6 @@ Each cell holds the random id of the step that wrote it last, and its version on
 cells tells whether the step was done. `Keys` says where cells lie in a store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

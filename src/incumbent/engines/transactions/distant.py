@@ -1,7 +1,5 @@
 """Confirms by comparing three keys that a member is still far back in its queue. A claim would read every member."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Raises the incarnation that a key holds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from incumbent.engines.transactions.lost_answers import TransactionStore

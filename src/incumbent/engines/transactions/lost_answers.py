@@ -3,8 +3,6 @@
 An idempotent request is sent again. After a write of cells, the cells are read first: they show whether it was done.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, Protocol, TypeVar

@@ -1,7 +1,5 @@
 """Ranges of keys, cursors and answers that members have in common in stores of keys with revisions. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

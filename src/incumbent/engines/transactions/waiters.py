@@ -5,8 +5,6 @@ counts only if both keys have the same create revision, so one that an earlier r
 A claim succeeds only if the mark is gone in its own transaction, and `skip` only if it is there.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
 from contextlib import aclosing

@@ -7,8 +7,6 @@ The path is the node below which everything lies (``/incumbent`` when there is n
 candidates instead; ``tls=1``, or the PEM files ``tls_ca``, ``tls_certificate`` and ``tls_key``.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from incumbent.engines.zookeeper.settings import OPTIONS, ZooKeeperSettings, parse_text

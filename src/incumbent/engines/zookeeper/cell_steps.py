@@ -1,7 +1,5 @@
 """Read cells, and write several in one transaction."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Sequence

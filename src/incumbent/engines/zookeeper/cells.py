@@ -8,8 +8,6 @@ A cell's version is the zxid of its last write. It rises even if an operator del
 which was read together with that zxid.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final

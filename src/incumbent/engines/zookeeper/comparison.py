@@ -4,8 +4,6 @@ An ensemble has no ID, and four-letter words may be disabled. So each server ope
 a renewal would. A deposed leader may miss a new session, but its own is older and so is known to the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from typing import Final

@@ -1,7 +1,5 @@
 """Examine ZooKeeper for `incumbent doctor`: version and mode as it tells them, and the TTLs that it grants, by opening sessions."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets

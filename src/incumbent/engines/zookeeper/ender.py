@@ -4,8 +4,6 @@ Attaching to a session would renew it, so nothing is sent before the session is 
 closes one without a session after ten seconds, and a load balancer may drop one silently, which would cost time at the end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

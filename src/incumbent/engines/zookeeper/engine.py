@@ -6,8 +6,6 @@ kazoo cannot do that: it renews a session from its own thread whether or not the
 when it has ended.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence

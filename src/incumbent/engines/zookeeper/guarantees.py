@@ -10,8 +10,6 @@ Why the engine is built as it is:
 - Requests are numbered over all connections of a session. Otherwise a server may take an older one for it, and answer too early.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.api import Guarantees

@@ -8,8 +8,6 @@ From then on this process leads nothing until an operator has raised the incarna
 tokens higher than all former ones.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

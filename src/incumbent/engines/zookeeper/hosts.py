@@ -1,7 +1,5 @@
 """The order in which servers are asked: the one that answered last comes first."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 

@@ -6,8 +6,6 @@ default it removes only 10,000 a minute, so a session also deletes those that it
 The nodes of elections stay: kazoo's recipes fail if the node disappears between two of their attempts.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 REMOVABLE: Final = ("lock/", "semaphore/", "membership/")

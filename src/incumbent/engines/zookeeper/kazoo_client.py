@@ -3,8 +3,6 @@
 Most of this runs on kazoo's thread. It is the only place that uses kazoo's private attributes.
 """
 
-from __future__ import annotations
-
 import atexit
 import logging
 import random

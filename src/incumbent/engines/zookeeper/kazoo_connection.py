@@ -4,8 +4,6 @@ kazoo calls back from its own threads. Each call is passed on to the event loop,
 owns no member, so it does not matter that kazoo opens a new one when it ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

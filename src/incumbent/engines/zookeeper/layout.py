@@ -20,8 +20,6 @@
 its node by the session. A node is ours only if ZooKeeper names that session as its owner (P3, P47).
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

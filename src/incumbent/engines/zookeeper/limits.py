@@ -6,8 +6,6 @@ nodes, and doesn't check its size. If that one is too large, the servers stop an
 (ZOOKEEPER-4306).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

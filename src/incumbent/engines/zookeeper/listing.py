@@ -1,7 +1,5 @@
 """List the groups below the root, and prune one."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import Any, Final
 

@@ -17,8 +17,6 @@ It can only be created while the member in front exists. So a member that was se
 was deleted, has none and never will. `skip` deletes both nodes in one transaction, which fails without the mark.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from incumbent.engines.api import Claimed, Entry, Member, Roster, Waiting

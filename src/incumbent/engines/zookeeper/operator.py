@@ -1,7 +1,5 @@
 """Raise the incarnation, which an operator does after ZooKeeper was restored from a backup or lost its data."""
 
-from __future__ import annotations
-
 from incumbent.engines.zookeeper.kazoo_connection import KazooConnection
 from incumbent.engines.zookeeper.layout import NodePaths
 from incumbent.engines.zookeeper.settings import parse

@@ -1,7 +1,5 @@
 """Count the pins of conditional writes, which are the only ephemeral nodes of kazoo's session: see `cell_steps`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.zookeeper.limits import listed_bytes

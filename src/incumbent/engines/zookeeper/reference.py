@@ -1,7 +1,5 @@
 """The reference to a session on ZooKeeper: servers, session and password. It is enough to end the session, so it is a secret."""
 
-from __future__ import annotations
-
 import msgspec
 
 from incumbent.engines.reference import PackedReference

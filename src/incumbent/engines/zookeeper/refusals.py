@@ -1,7 +1,5 @@
 """Errors for those of ZooKeeper's codes that mean the same for every request, with the fix. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -9,8 +9,6 @@ Once the new connection is open, the sample is asked a question. The answer show
 connection leads to the same process: no other could listen at that address.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

@@ -6,8 +6,6 @@ leader at once, and the leader then starts to count anew. So each renewal attach
 followed that leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -4,8 +4,6 @@ Reads that follow a write on one connection are at least as new as that write, w
 also shows whether the member is first, and a claim takes one round trip.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Sequence

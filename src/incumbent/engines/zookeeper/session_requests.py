@@ -4,8 +4,6 @@ Each renewal attaches over a new connection, to whichever server answers, and so
 use the connection that is there. They do not count as renewals, and a renewal goes ahead of those that wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from contextlib import closing

@@ -4,8 +4,6 @@ Each session has an ephemeral node, named by the request that opened it. A retry
 session and writes to that node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from typing import Final

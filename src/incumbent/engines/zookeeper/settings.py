@@ -3,8 +3,6 @@
 zookeeper://user:password@host:2181,host:2181/services?layout=kazoo
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

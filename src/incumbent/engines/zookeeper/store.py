@@ -1,7 +1,5 @@
 """Read and write nodes over kazoo's connection, with what all parts of one engine share: paths, history, time limits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager

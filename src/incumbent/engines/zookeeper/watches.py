@@ -1,7 +1,5 @@
 """Watch a group, by its children and its change node; and watch the member ahead, for a candidate that waits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress

@@ -5,8 +5,6 @@ bytes (the project's `zookeeper.jute`). kazoo has this format too. But it renews
 when it has ended, so it cannot be used for sessions that mean leadership.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A data system calls the application's code and reads its lease on that loop, so 
 systems of one client and loop share this connection, which closes after the last of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from asyncio import events
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The object is created again in each process, and each kind of call treats the first connection like any other outage.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial, wraps

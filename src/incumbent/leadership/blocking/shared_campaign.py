@@ -1,7 +1,5 @@
 """Lets `campaign.run` work on the application's event loop, with campaigns that live on the portal's."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

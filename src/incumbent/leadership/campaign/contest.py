@@ -1,7 +1,5 @@
 """The two ways to compete for a term or a slot: wait in the queue, or try once. `timed_wait` combines them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from typing import Final, Protocol, TypeVar

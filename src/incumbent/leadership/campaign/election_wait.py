@@ -5,8 +5,6 @@ preferred candidate follows (`candidate_policy`). A lock's waiter only reads her
 or its claim returns settings.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from itertools import takewhile

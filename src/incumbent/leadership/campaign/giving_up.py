@@ -13,8 +13,6 @@ a member without the flag, so the foremost of them stays. Candidates wait only f
 a deadlock. One that is first when it joins sets no flag, and neither do earlier releases or other libraries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from incumbent.engines.api import Entry

@@ -8,8 +8,6 @@ If anything fails before step 4, leadership stays where it is (P40): the success
 body that was told to stop and did so cannot be restarted; then the next candidate in the queue leads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol
 

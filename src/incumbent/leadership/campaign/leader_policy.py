@@ -3,8 +3,6 @@
 It runs beside the body, so it never delays the leader's work.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

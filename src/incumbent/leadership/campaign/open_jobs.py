@@ -4,8 +4,6 @@ Only work that is meant to reach its end can be cut off: the block of a lock, a 
 handler calls these functions, so they take no lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable
 from typing import Final

@@ -12,8 +12,6 @@ The arguments are the queue at one revision, the operators' settings, and times.
 `candidate_policy` and `leader_policy` carry it out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 That is all that a lock's waiter does while its queue moves. `election_wait` adds what needs a read of the whole queue.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Both have the same queue, lease and token, and the same core decides when a term
 program has a few elections that it leads for days, and takes thousands of locks for milliseconds each.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Campaigns again after each loss: `Election.run`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from types import TracebackType

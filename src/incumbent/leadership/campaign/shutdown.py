@@ -10,8 +10,6 @@
 A run that has stopped never returns, because its caller would end the program while other jobs are running.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import logging

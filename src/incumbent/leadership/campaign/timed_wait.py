@@ -16,8 +16,6 @@ caller then leaves the queue as a holder would (`CampaignRun.wait_left`).
 This module only ends waits and reads queues, so a wrong guess costs time and never safety.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial

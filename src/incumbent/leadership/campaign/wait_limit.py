@@ -4,8 +4,6 @@ A waiter extends it while only dead holders are in its way (see `dead_members`),
 candidate that has won extends it while it prepares its term. Both find their caller's limits in a context variable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

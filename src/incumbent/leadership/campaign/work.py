@@ -4,8 +4,6 @@ Work is a function, which is cancelled, or a context manager, which is exited. F
 the process exits. The async API, the blocking API and the integrations all use `LeaderWork`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys

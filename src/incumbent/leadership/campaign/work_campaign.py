@@ -1,7 +1,5 @@
 """What `Election.run` needs of each campaign, on the event loop where its work runs."""
 
-from __future__ import annotations
-
 import asyncio
 from types import TracebackType
 from typing import Protocol

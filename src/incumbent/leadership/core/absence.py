@@ -4,8 +4,6 @@ The engine only agrees if the member has never had a successful claim. So `skip_
 never whether two holders overlap. The timer belongs to the cluster object, and outlasts a caller with a short timeout.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What the core needs of a cluster object: its engine, sessions and clock."""
 
-from __future__ import annotations
-
 import asyncio
 from asyncio import events
 from collections.abc import Awaitable, Callable, Coroutine

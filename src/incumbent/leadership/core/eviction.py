@@ -4,8 +4,6 @@ A waiter can become the holder between a read and its removal. So it is first ba
 then is the queue read. If it still waits, each successful claim of it comes later and returns the bar.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

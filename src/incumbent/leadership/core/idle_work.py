@@ -1,7 +1,5 @@
 """Lets a worker leave its term's record while it only waits for an event loop, which may never run again."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from incumbent.leadership.core.workers import Worker, Workers

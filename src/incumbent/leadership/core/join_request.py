@@ -4,8 +4,6 @@ It runs in its own task, because a join that was sent must run to its end even i
 response tells which member to remove.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

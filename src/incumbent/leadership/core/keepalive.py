@@ -5,8 +5,6 @@
 - A renewal that fails in any other way changes nothing. What the engine granted before holds until its deadline (P18, P19).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

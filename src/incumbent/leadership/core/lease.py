@@ -8,8 +8,6 @@
   Several candidacies share one session lease. LOST is final: whatever the engine says later, this candidacy does not lead again.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from random import Random
 from typing import Final

@@ -3,8 +3,6 @@
 The caller chooses when to try each step. This class decides whether it is allowed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Final

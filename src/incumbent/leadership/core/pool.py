@@ -1,7 +1,5 @@
 """The sessions of one cluster object: opened when first needed, shared by its elections, ended when they are unused."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The only functions that remove a member or end a session, which lets the next holder begin."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Collection, Mapping
 from enum import Enum, auto
 from typing import NamedTuple, cast

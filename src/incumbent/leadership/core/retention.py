@@ -1,7 +1,5 @@
 """Keeps other holders out while work outlasts a session that can no longer have terms, as after a promotion."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

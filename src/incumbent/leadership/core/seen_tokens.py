@@ -9,8 +9,6 @@ see it; without one, the fence at the resource protects.
     member o claims and gets 9 or 8             the engine went back: refused
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from hashlib import blake2b

@@ -17,8 +17,6 @@ If none applies, the dead waiters stay until their sessions expire. So does one 
 After a failed request or a lost watch, a process skips nobody for RETURN_S_MAX. A new process is faster: see FOLLOWING_S.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 SKIP_S: Final = 2.0

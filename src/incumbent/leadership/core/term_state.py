@@ -4,8 +4,6 @@ The event loop renews and ends the term, the alarm's thread ends it at the deadl
 thread. All of them take one lock and read the clock inside it, so once one thread has seen the end, all of them do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeVar
 

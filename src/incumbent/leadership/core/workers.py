@@ -4,8 +4,6 @@ Any thread can add or finish a worker. Nothing here takes a lock, because a sign
 the application's thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Runs an async caller's callbacks on its own event loop, because the application's connections only work there."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """A ``with`` block of the application, as a worker of its term."""
 
-from __future__ import annotations
-
 import asyncio
 from types import FrameType
 from typing import Any

@@ -7,8 +7,6 @@ Work needs several turns of its loop to begin. So a loop that has lately returne
 would lose each new term to its next blocking call.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 from weakref import WeakKeyDictionary

@@ -1,7 +1,5 @@
 """The leader's work: its outcome, its marked threads, and how it is ended by force."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

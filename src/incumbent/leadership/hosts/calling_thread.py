@@ -1,7 +1,5 @@
 """Runs the application's blocking functions on behalf of a coroutine on the portal's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import deque

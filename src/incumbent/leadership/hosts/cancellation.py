@@ -1,7 +1,5 @@
 """Interrupts the block of an ``async with`` statement, as `asyncio.timeout` does, in whichever task runs it."""
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from contextvars import Context

@@ -3,8 +3,6 @@
 Each is imported when it is used, because short processes pay for every import.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import cache

@@ -5,8 +5,6 @@ reference cycle. Only the garbage collector can then end its block, and that nev
 for the lock. A collection stops the whole process, so one is forced only after somebody else has asked for the lock.
 """
 
-from __future__ import annotations
-
 import gc
 import math
 from collections.abc import AsyncGenerator

@@ -3,8 +3,6 @@
 A task inherits its creator's context. So a hold that is listed here doesn't necessarily enclose the caller.
 """
 
-from __future__ import annotations
-
 import weakref
 from contextvars import ContextVar
 from typing import Any, Final, Protocol, TypeAlias

@@ -4,8 +4,6 @@
 lock, this process could not ask for it.
 """
 
-from __future__ import annotations
-
 from incumbent.leadership.core.term_state import TermState
 from incumbent.leadership.hosts.body import Body
 from incumbent.leadership.hosts.options import OnStuck, WorkEnder

@@ -1,7 +1,5 @@
 """Calls the program's health check, so that a check which hangs ends one term and blocks nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math

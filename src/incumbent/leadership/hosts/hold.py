@@ -17,8 +17,6 @@ take the same steps:
 
 # ruff: noqa: SLF001  - nested blocks read each other's state
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from asyncio import events

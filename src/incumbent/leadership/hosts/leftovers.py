@@ -4,8 +4,6 @@ A context variable marks the work's code. Tasks inherit it, which tells them fro
 Python doesn't record who started a thread, so every thread that is newer than the work counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Each listener gets its events in order, one at a time. If it is too slow, events
 hears of an end without the beginning.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Hashable

@@ -1,7 +1,5 @@
 """Reports blocks that may never end, because they wait for themselves or the application has dropped them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

@@ -1,7 +1,5 @@
 """Checks for code that looks locked but isn't."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from pathlib import PurePath

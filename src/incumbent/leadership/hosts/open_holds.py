@@ -6,8 +6,6 @@ Nothing here takes a mutex, because a signal handler can raise at any line: whoe
 
 # ruff: noqa: SLF001  - this module reads the state of holds
 
-from __future__ import annotations
-
 import os
 import weakref
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """The options by which a leader's work is supervised, checked when the election object is made."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum

@@ -5,8 +5,6 @@ Linux does not deliver a signal to the first process of a pid namespace unless t
 other process SIGTERM works by default.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

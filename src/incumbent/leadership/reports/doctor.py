@@ -5,8 +5,6 @@ awaited for at least TTL/12. So a TTL must be many times the slowest reply. Afte
 the release delay, counted from the last renewal.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import secrets

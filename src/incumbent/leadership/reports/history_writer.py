@@ -3,8 +3,6 @@
 Only the start of an election's term is written immediately.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reports every campaign of this process to metrics and tracing, whichever cluster object it belongs to."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol, TypeAlias
 

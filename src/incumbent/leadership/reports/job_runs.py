@@ -3,8 +3,6 @@
 Only a leader reports, from what it has in memory, so reports cause no requests to the engine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Collection, Mapping

@@ -1,7 +1,5 @@
 """PURE. Finds out who leads, and who waits, from an election's queue."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum

@@ -1,7 +1,5 @@
 """Lists the elections on an engine and reads their summaries. Writes nothing and opens no session."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """What a waiting candidate has seen of the leaders before it. The history uses this to bound an end that nobody reported."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.leadership.core.keepalive import SessionKeepalive

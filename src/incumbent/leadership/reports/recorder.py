@@ -5,8 +5,6 @@ The checker has its own parser, so that it shares no code with what it checks.
 These files are stored data since release 0.4.0, so later releases must read them.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -4,8 +4,6 @@ So the write delays no run, and still arrives if the engine only returns after t
 where a late one would make a successor with `at_least_once` repeat a finished run.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

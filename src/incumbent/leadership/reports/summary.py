@@ -1,7 +1,5 @@
 """PURE. Summarizes one election from its members and cells: its kind, its leader, and any problem."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum

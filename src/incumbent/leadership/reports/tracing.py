@@ -1,7 +1,5 @@
 """OpenTelemetry spans for campaigns, terms and handovers. Does nothing unless the application imported it."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Awaitable, Iterator

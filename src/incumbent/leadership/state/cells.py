@@ -1,7 +1,5 @@
 """Changes an election's cells, which other processes may be changing too."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Final

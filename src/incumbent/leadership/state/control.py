@@ -6,8 +6,6 @@ operator lifts it (a pause, drained candidates), the successor that is to lead n
 Releases before 0.5.0 ignore the field `evicted`, and drop it when they write the cell.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

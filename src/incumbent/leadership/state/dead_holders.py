@@ -1,7 +1,5 @@
 """Keeps reading the queues whose holder is probably dead, so that it expires although no caller waits for that."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 

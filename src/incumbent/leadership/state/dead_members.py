@@ -5,8 +5,6 @@ that gave up sooner would never get past a dead holder. `Entry.expires_in` says 
 Nothing here ends a session, so a wrong hint costs time and never safety.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

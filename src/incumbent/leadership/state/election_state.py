@@ -1,7 +1,5 @@
 """Reads an election's queue, control cell and history, and changes the history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random

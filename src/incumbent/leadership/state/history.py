@@ -15,8 +15,6 @@ Releases before the one in parentheses ignore these fields of a `Record`, and dr
 - `outlasted`, `released_ms` and `forced` (0.9.0)
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple

@@ -17,8 +17,6 @@ Releases before the one in parentheses ignore these fields of the info: `gives_u
 and `was_skipped` (0.6.0).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

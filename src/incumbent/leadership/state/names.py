@@ -3,8 +3,6 @@
 Since release 0.4.0 this format is stored data, because the drain of a host finds its candidates by their names.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

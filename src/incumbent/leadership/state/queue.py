@@ -1,7 +1,5 @@
 """PURE. Decodes an election's queue, and finds out which of its members may lead."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import StrEnum
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Engine calls are repeated until they succeed, so a lasting error would never be 
 while, again every TOLD_AGAIN_S, and once when it is over; not once for each call.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -1,7 +1,5 @@
 """What leadership needs from its environment: a clock, an alarm, random numbers, retries and background tasks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from dataclasses import dataclass

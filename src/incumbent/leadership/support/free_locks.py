@@ -3,8 +3,6 @@
 The lease doesn't depend on the monitor. The holder only learns later of an operator's command, so `evict --force` waits for it.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final

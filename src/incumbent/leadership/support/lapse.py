@@ -1,7 +1,5 @@
 """Explains why a lease was not renewed in time: the engine failed, this process didn't run, or both."""
 
-from __future__ import annotations
-
 import asyncio
 from contextvars import Context
 from typing import Final

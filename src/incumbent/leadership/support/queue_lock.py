@@ -1,7 +1,5 @@
 """Admits one member of a cluster object at a time to a group, and knows whether that member is in others' way."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

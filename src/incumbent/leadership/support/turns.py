@@ -7,8 +7,6 @@ The right limit depends on the engine and its distance. It grows while more call
 with a distant server, and halves when responses are slow. On a nearby server, more calls would only wait for the CPU.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import OrderedDict

@@ -1,7 +1,5 @@
 """Routes a client's requests to the nodes of a cache ring, and retries while keys move."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeVar

@@ -1,7 +1,5 @@
 """A cache node that serves the keys which an elected coordinator assigns to it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, asynccontextmanager, suppress

@@ -9,8 +9,6 @@ moment and never two:
 What a dead node owned gets another owner in one step: its session is over, and it served only while its lease held.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Nothing is deleted, and the data directory itself is not renamed, because it may be a mount point.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

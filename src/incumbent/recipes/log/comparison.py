@@ -4,8 +4,6 @@ Each replica stops writing and reports on its log. The newest log is not always 
 replica that led after the engine was restored has the highest epoch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 

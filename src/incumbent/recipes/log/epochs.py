@@ -4,8 +4,6 @@ An epoch is the fencing token of the leader that appended the record. Two record
 same record, because one leader appends each offset once. So two logs are compared by their epochs alone.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from typing import NamedTuple

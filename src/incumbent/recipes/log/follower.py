@@ -1,7 +1,5 @@
 """A follower's side of a replicated log: what it takes, cuts and acknowledges. PURE."""
 
-from __future__ import annotations
-
 from incumbent.errors import ProtocolViolation, StateDiverged
 from incumbent.recipes.log.epochs import EpochLog
 from incumbent.recipes.log.messages import LogAcknowledged, LogCut, LogPosition, LogRecords

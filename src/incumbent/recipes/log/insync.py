@@ -3,8 +3,6 @@
 The cell is written by compare-and-set, and only while its writer leads the election. So two leaders never change one set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final, Self, TypeAlias, TypeVar
 

@@ -3,8 +3,6 @@
 One thread writes. What is appended or cut meanwhile becomes durable with the next batch.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Coroutine, Iterator

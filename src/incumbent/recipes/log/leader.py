@@ -1,7 +1,5 @@
 """The leader's side of a replicated log: what it sends to each follower, and which records are committed. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

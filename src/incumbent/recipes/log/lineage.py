@@ -5,8 +5,6 @@ under it. A cell that was restored from a backup, or created again, does not cov
 Version numbers cannot show this, because new writes soon raise them past the lost ones.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

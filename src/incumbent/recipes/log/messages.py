@@ -1,7 +1,5 @@
 """What a leader and a follower of a replicated log tell each other. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 

@@ -1,7 +1,5 @@
 """Which releases can replicate a log with this one. PURE."""
 
-from __future__ import annotations
-
 from typing import Final
 
 PREVIOUS_RELEASE: Final = "0.8.0"

@@ -1,7 +1,5 @@
 """Decides when a leader that holds its lease but cannot commit should step down. PURE."""
 
-from __future__ import annotations
-
 from typing import Final
 
 RETRY_TTLS: Final = 30

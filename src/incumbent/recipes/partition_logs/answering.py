@@ -4,8 +4,6 @@ A request waits while this node lacks its lease, or has not begun the request's 
 the client's next request could overtake the repetition.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress

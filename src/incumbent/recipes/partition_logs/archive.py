@@ -5,8 +5,6 @@ the space of deleted chunks. It does not detect damage, so every row has a check
 the `index` that the archive must have.
 """
 
-from __future__ import annotations
-
 import base64
 import shutil
 import sqlite3

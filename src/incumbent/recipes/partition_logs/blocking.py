@@ -1,7 +1,5 @@
 """The client of partition logs for programs without asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Self, TypeVar

@@ -3,8 +3,6 @@
 The newest epoch does not decide: a stale leader that a restored engine appointed has the newest of all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from incumbent.recipes.partition_logs.local import CopyOutline

@@ -1,7 +1,5 @@
 """What the nodes of partitions with logs, and their clients, say to each other."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

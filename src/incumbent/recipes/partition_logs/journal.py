@@ -4,8 +4,6 @@ One thread appends batches to the journal. Another one takes checkpoints: it app
 archive, after which they leave the journal and memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 What comes in one turn of the event loop leaves together, whatever the number of partitions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """One partition while this node leads it: what the program that answers requests reads and appends."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from copy import copy

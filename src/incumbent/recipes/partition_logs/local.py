@@ -1,7 +1,5 @@
 """This node's copy of one partition: recent records in memory, older ones in the archive. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final

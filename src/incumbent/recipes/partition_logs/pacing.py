@@ -4,8 +4,6 @@ Limiting the requests that begin is not enough: hundreds of long polls can end t
 Other requests are never delayed, because a service relies on its appends returning in the order of their offsets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import types
 from collections.abc import Coroutine, Generator

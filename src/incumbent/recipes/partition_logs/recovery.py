@@ -10,8 +10,6 @@
    operator forces a node with `unclean`. That node's copy then wins.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What this node reports of the followers of its partitions: which are in sync."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Deletes what a node no longer has to keep: records beyond the retention limits, and moved partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

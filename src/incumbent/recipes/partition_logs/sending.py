@@ -4,8 +4,6 @@ All requests that await a response went to one leader in one epoch. Nothing goes
 those is repeated or given up, which keeps them in order.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Container

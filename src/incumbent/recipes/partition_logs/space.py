@@ -1,7 +1,5 @@
 """Keeps a reserve on a node's disk, because checkpoints and deletions need space too."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import suppress
 from pathlib import Path

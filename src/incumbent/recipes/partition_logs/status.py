@@ -1,7 +1,5 @@
 """The status of one node, for readiness probes and metrics."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

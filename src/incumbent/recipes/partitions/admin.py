@@ -1,7 +1,5 @@
 """What an operator can see and do without being a node: the state of all partitions, and removing a node."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import aclosing, suppress

@@ -8,8 +8,6 @@ The coordinator compares the table with the members that live now, never with wh
 - What a leader reports counts only if it has led since the epoch that it names.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ exceptions. So what a dead node costs does not grow with the number of partition
 A state is an `InSyncSet`: who has every committed record, and so may lead. Its epoch is the version of the table that made its leader.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The active replica: it sequences orders, sends them to the others, and answers once they are committed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ Applying commands cannot wait for one client, and the size of a response is unkn
 responses, and a client limits its unanswered commands to keep that queue short.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides whether a follower has applied enough of its log to take over now."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.recipes.standby.replica import ReplicaState

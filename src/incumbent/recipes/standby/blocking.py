@@ -1,7 +1,5 @@
 """The clients of standbys for code that does not use asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import ExitStack

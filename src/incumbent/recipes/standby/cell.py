@@ -24,8 +24,6 @@ a follower that is told to cut committed records disputes its epoch, and logs th
 one that finds a later epoch's start among its committed records, because a snapshot would replace them without a cut.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 check_state_machine(Book, [b"limit a buy 10 100", b"market b sell 5"])
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The leader logs a checksum of its outputs each second, and whenever a snapshot i
 A dump that differs only stops a follower if `minimum` replicas agree with the leader, so an irreproducible dump causes no outage.
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from collections.abc import Iterable

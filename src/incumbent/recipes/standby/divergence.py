@@ -8,8 +8,6 @@ It no longer applies records or leads. Then the first of these that holds decide
 2. It stops, and keeps its journal. The leader's code may be the wrong one, so it stores records while others need it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple

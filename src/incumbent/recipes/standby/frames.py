@@ -1,7 +1,5 @@
 """What replicas and clients of a standby say to each other."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

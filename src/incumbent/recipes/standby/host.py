@@ -1,7 +1,5 @@
 """What a replica and its clients use of their machine: a disk and connections. A simulation gives another one."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable
 from inspect import getfile

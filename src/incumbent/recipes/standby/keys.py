@@ -4,8 +4,6 @@ The hash, the names and the encodings are stored data since release 0.5.0, and
 `tests/recipes/standby/test_sharded.py` pins them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 from hashlib import blake2b

@@ -1,7 +1,5 @@
 """What the client of a standby knows about its replicas: their addresses, and how to recognize them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 No decision depends on this cell. It is separate from the in-sync set because operators write it too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final

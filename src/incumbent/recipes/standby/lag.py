@@ -3,8 +3,6 @@
 A replica in the set lacks none, so a healthy standby never writes this cell. No decision depends on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final

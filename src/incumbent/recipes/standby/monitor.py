@@ -1,7 +1,5 @@
 """Ends the term of an active replica that cannot commit, by the rule in `log.stall`, or is in a long dump."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """A passive replica: it copies the active one's log and applies what is committed, so that it can take over at once."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -5,8 +5,6 @@ all replicas skip the same commands, also when they replay the log with correcte
 where another one succeeded stops instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -5,8 +5,6 @@ For the same reason `dump` and `load` run in a thread. Records are stored and co
 All replicas have the same snapshot positions, and `turns` decides which of them dumps there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator, Callable

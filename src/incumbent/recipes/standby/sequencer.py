@@ -4,8 +4,6 @@ Every replica runs it over the same records, so all of them have the same sessio
 applied once, however often it was sent: its session remembers the last answers.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections import OrderedDict, deque

@@ -1,7 +1,5 @@
 """A node that runs a state machine for each key, on a fixed number of standbys with preferred nodes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress

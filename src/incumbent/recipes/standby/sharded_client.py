@@ -1,7 +1,5 @@
 """The client of a sharded standby: one `StandbyClient` for each shard."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Iterable
 from contextlib import AsyncExitStack, aclosing
 from typing import Self

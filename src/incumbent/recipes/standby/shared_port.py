@@ -1,7 +1,5 @@
 """Lets all shards of a node use one port. A connection's first frame names its shard."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from incumbent.errors import ProtocolViolation

@@ -1,7 +1,5 @@
 """Limits how much of the log a replica keeps because it skipped snapshots. PURE."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

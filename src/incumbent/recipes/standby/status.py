@@ -1,7 +1,5 @@
 """What operators see of a standby: each replica's readiness and gauges, and the state in the engine."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import ClassVar, Final, NamedTuple

@@ -6,8 +6,6 @@ It doesn't shorten the journal, so the next process still replays and compares e
 outputs, and it holds the original ones in case that replay differs. `divergence` decides whether it is used then.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A connection between two replicas, or between a client and a replica."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -9,8 +9,6 @@ results are compared. Otherwise one follower dumps, provided that another one is
 fetches that snapshot. Everybody else skips the position, so only the outputs are compared.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Final

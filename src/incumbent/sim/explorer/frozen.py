@@ -4,8 +4,6 @@ All fields count, so a new field of the core counts without a change here. Time 
 the same moment.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import fields, is_dataclass

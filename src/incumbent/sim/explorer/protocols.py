@@ -1,7 +1,5 @@
 """What the explorer must know of each protocol: which messages promise what. The rest is the same for all."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Search all worlds breadth first, until all were seen, the limit is reached, or a predicate fails."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

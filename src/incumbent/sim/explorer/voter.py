@@ -4,8 +4,6 @@ A numbered voter never changes. A step makes a copy, runs the real core on it, c
 and stores the result as another numbered voter. Each step of each voter is run once, however many worlds contain it.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Sequence
 from dataclasses import dataclass, field

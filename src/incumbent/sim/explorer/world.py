@@ -4,8 +4,6 @@ A world is eleven numbers. Each stands for a value that occurred before. So a st
 compared exactly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import astuple, dataclass
 from operator import itemgetter

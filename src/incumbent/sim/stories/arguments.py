@@ -1,7 +1,5 @@
 """The arguments of a story's command, read one by one."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterable

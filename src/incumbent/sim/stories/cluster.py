@@ -1,7 +1,5 @@
 """The cluster of a story: nodes, messages on their way, and a clock. Nothing happens without a command."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """``python -m incumbent.sim.stories``: run stories, and show or write the differences to their expected traces."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

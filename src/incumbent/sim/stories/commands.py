@@ -1,7 +1,5 @@
 """All commands of stories: their names, their arguments, and what they do."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 

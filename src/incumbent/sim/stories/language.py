@@ -1,7 +1,5 @@
 """The format of a story: text, commands that begin with ``> ``, and below each command its indented trace."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """One node of a story: a replica, its disk, and the steps of the driver, which the trace shows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from random import Random

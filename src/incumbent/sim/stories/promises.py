@@ -1,7 +1,5 @@
 """Predicates that are checked after each step of each story, whatever its trace says."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from incumbent.consensus.api import CommittedEntry, Role

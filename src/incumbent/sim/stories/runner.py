@@ -1,7 +1,5 @@
 """Run a story, and compare its trace with the expected one."""
 
-from __future__ import annotations
-
 from difflib import unified_diff
 
 from incumbent.sim.stories.cluster import StoryCluster

@@ -1,7 +1,5 @@
 """Create the cluster of a story, and describe its nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import fields
 from typing import Any, Final, TypeVar

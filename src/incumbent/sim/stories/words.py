@@ -3,8 +3,6 @@
 An entry is shown as ``index/term``, followed by its content.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, get_args

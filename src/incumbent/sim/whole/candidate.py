@@ -1,7 +1,5 @@
 """A candidate as users write it: connect, campaign, check the term, write to a fenced resource, and sometimes resign."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from random import Random

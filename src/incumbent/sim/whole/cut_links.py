@@ -4,8 +4,6 @@ The links are never repaired. The seed decides whether they drop or reject packe
 the leader or all voters but one follower. In some runs, the leadership moves meanwhile.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping

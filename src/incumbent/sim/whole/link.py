@@ -1,7 +1,5 @@
 """The connection of a voter's candidate to the cluster: as in a real client, but over the simulated network."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from functools import partial

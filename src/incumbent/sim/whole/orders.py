@@ -1,7 +1,5 @@
 """What the standby of a simulated world must keep: a state machine that shows all it does, and the judge of that."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

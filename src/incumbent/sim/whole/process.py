@@ -5,8 +5,6 @@ loop that does not get to run, a crashed one never runs again. Only one process 
 order of everything.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Hashable, Mapping

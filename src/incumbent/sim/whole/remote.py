@@ -1,7 +1,5 @@
 """Clients on hosts of their own, which run the production client, call server and relay over simulated connections."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial

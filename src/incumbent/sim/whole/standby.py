@@ -5,8 +5,6 @@ In some runs the engine is restored or emptied, or one journal loses its last wr
 Clients send orders meanwhile. `OrderJudge` checks that no acknowledged order is lost, and that no place of the log has two contents.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The disk and the connections of one replica or client in a simulated world."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path

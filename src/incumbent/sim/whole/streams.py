@@ -1,7 +1,5 @@
 """Connections between simulated processes: bytes arrive once and in order, however late, or the connection breaks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

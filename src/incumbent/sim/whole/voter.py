@@ -3,8 +3,6 @@
 It replaces the voter of the fast mode, with the same faults and the same predicates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, Future
 from functools import partial

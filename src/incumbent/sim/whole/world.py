@@ -1,7 +1,5 @@
 """A world of the whole mode: the faults, clients and predicates of the fast mode, around the real code."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from dataclasses import replace

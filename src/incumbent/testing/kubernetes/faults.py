@@ -1,7 +1,5 @@
 """Faults between a client and the fake API server."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from enum import Enum, auto

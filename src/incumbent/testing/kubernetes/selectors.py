@@ -1,7 +1,5 @@
 """Label and field selectors of lists and watches. PURE."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final

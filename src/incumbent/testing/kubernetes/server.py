@@ -1,7 +1,5 @@
 """The HTTP server of the fake: paths, verbs, parameters and Status bodies of `coordination.k8s.io/v1` Leases."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -4,8 +4,6 @@ Old events are kept, so that a watch can begin in the past. After `compact`, suc
 that continues with an older `continue` token.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import copy

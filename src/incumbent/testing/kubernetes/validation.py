@@ -4,8 +4,6 @@ The rules are those of `k8s.io/apimachinery` (names and labels: RFC 1123; annota
 `coordination.k8s.io/v1` (LeaseSpec). As there, a body that cannot be decoded gives 400, and one that breaks a rule 422.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

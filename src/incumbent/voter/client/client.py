@@ -6,8 +6,6 @@ so this module repeats them. The event loop's time only decides when to give up.
 Without a connection to the leader, requests go to another voter, which relays them. `pool.py` chooses that voter.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncGenerator, Coroutine, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Decides from the reports of a cluster's members whether they include a majority of its voters."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from incumbent.voter.client.operator import NodeReport

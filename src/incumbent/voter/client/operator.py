@@ -3,8 +3,6 @@
 Every command can be repeated. It skips what is already done, and continues after an interruption.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 It also chooses the voter that relays a request if the wanted one can't be reached (`serving/relay.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A client's connection to one voter. Every call on it ends exactly once."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextvars import Context

@@ -3,8 +3,6 @@
 A renewal shares its connection with the other requests. It takes no part in this, and has only a few megabytes ahead of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext

@@ -7,8 +7,6 @@ The first error stops the driver. After a failed fsync the kernel may have dropp
 not tried again. After the error nothing is sent or answered, and open requests end as Unknown.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence

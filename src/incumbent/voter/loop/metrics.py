@@ -1,7 +1,5 @@
 """The counters of a driver, for metrics. No decision depends on them."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, deque
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Notes of what happened in a voter: the newest ones for `status`, and a log line for each, at a limited rate."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, deque
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Watches on key ranges of one machine. A watch can merge changes into one wake-up, and misses none."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from dataclasses import dataclass, field

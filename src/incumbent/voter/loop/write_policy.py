@@ -5,8 +5,6 @@ known to be fast. The risk is a write that suddenly takes long: it blocks the lo
 leader. That can happen only once in a row, because the disk must prove again that it is fast.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.consensus.api import DurableRecord

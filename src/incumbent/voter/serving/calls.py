@@ -7,8 +7,6 @@ Responses with data wait until the client has read the earlier ones. While too m
 discarded and read again later. Renewals never wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Final, assert_never

@@ -4,8 +4,6 @@ A membership is in force as soon as it is in the log. If it has no live majority
 change can undo it. Consensus stays safe without this check, and a voter can still fail right after it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Set
 from typing import Final, cast

@@ -4,8 +4,6 @@ Every change goes through the Raft log, so a request to the wrong voter, or a re
 a membership that is already in force is not changed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

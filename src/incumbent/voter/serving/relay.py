@@ -6,8 +6,6 @@ response, or an unknown outcome if that was lost. A lease is unaffected: its hol
 `calls` has checked the client's permissions by then. The leader checks them again, with the client's credentials.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """The watches of clients. A client is told that something changed, and reads what."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

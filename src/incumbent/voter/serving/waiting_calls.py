@@ -3,8 +3,6 @@
 The voter continues to read from such a client, because its renewals arrive on the same connection.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

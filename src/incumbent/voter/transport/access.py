@@ -9,8 +9,6 @@ Leases are not checked. A client that knows a lease's id, 63 random bits that st
 lease, as the guardian must.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -4,8 +4,6 @@ Each hello has the addresses that its sender knows. A node's own word about its 
 unknown nodes. The addresses are stored on disk, so that a node finds the others after a restart.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks that a connection's certificate matches the voter that its hello names."""
 
-from __future__ import annotations
-
 from incumbent.net.tls import voter_name
 from incumbent.voter.transport.frames import Hello, Refuse, RefuseCode, SpeakerKind
 

@@ -1,7 +1,5 @@
 """Collect the keys that wake a watch, for clients that want to know them. PURE."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

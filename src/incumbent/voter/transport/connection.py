@@ -4,8 +4,6 @@ Every buffer and every wait has a bound. A conversation ends with Bye, which is 
 without either is unexpected.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -12,8 +12,6 @@ would form a majority with c, and the write would be lost. But b must also conne
 refuses the new one (P55).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType

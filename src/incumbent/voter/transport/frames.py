@@ -9,8 +9,6 @@ sender closes deliberately. If a peer's connection closes without it, its proces
 A voter sends a new Hello when the members or their addresses change, also to its connected clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 from typing import Final, assert_never

@@ -1,7 +1,5 @@
 """How clients and operators get to know a voter: both say hello, the voter is checked, and only then it is shown secrets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

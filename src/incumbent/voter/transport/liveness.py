@@ -4,8 +4,6 @@ Messages travel only from the voter that dialled, and a proxy may acknowledge th
 voter sends a Pong at intervals in the unused direction, where it never waits behind a snapshot.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from incumbent.voter.transport.connection import FrameConnection, NetworkLimits

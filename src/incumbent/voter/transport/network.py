@@ -8,8 +8,6 @@ Messages may get lost: a message without a connection, or that does not fit the 
 The network starts before the cluster is formed, because nodes form a cluster by their hellos (`formation`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import Counter

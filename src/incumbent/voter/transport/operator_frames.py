@@ -1,7 +1,5 @@
 """PURE. The requests that an operator can send to a voter, and the answer. They travel inside the frames of `frames`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

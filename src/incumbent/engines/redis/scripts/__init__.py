@@ -58,8 +58,6 @@ Who leads: the first entry of m:<group> whose session lives and has that revisio
     s:C             g:jobs = 9                  C waits for B
 """
 
-from __future__ import annotations
-
 from incumbent.engines.redis.scripts.cells import LIST, PRUNE, READ, WRITE
 from incumbent.engines.redis.scripts.members import (
     CLAIM,

@@ -1,7 +1,5 @@
 """The scripts that read and write cells, and that list and prune groups with their cells."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.redis.scripts.prelude import with_prelude

@@ -1,7 +1,5 @@
 """The scripts that join, claim, leave and read a group's queue."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.redis.scripts.prelude import with_prelude

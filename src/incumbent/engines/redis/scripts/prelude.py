@@ -14,8 +14,6 @@ The prelude reads `meta`, and then defines its functions in this order:
     beside                  reading a cell
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from hashlib import sha1

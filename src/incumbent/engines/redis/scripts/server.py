@@ -1,7 +1,5 @@
 """The scripts that examine the server, and that raise the incarnation or restore it after a loss of data."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.redis.scripts.prelude import PERMISSION_CHECK, Script, with_prelude

@@ -1,7 +1,5 @@
 """The scripts that open, renew and end a session, or remove it from many groups."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from incumbent.engines.redis.scripts.prelude import PERMISSION_CHECK, with_prelude

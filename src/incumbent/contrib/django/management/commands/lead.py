@@ -1,7 +1,5 @@
 """``manage.py lead ELECTION COMMAND …``: run a management command on one host at a time."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys
