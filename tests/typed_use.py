@@ -31,7 +31,7 @@ def _types(cluster: incumbent.Cluster) -> None:
         with term.guard(min_remaining=1.0) as token:
             assert_type(token, int)
         assert_type(await election.resign(), bool)
-        assert_type(election.observe(), AsyncGenerator[incumbent.Sighting, None])
+        assert_type(election.observe(), AsyncGenerator[incumbent.Sighting])
         sighting = await election.leader()
         if sighting is incumbent.UNKNOWN:
             return

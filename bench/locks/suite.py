@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain, pairwise
 from statistics import mean, median
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from tests.releases.trees import PREVIOUS, ROOT, extract, released_tree, releases
 from tests.servers import family
@@ -35,8 +35,6 @@ from bench.support.relay import delay_for, delayed_in_thread, round_trip_s
 from bench.support.report import machine, markdown, parser, percentile
 from bench.support.rivals.locks import BASELINES, OURS, TTL_S
 
-K = TypeVar("K")
-T = TypeVar("T")
 Row = tuple[str, list[str]]
 """The name of a table, and the cells of one of its rows."""
 
@@ -130,7 +128,7 @@ class Contention(NamedTuple):
     cycles: int  # including those outside the window
 
 
-def alternate(trials: Mapping[K, Callable[[], T]], rounds: int) -> dict[K, list[T]]:
+def alternate[K, T](trials: Mapping[K, Callable[[], T]], rounds: int) -> dict[K, list[T]]:
     """Run each trial once in a round, and reverse the order after each round."""
     results: dict[K, list[T]] = {key: [] for key in trials}
     for number in range(rounds):
@@ -176,7 +174,9 @@ def compete(
     return summarize([client.result() for client in crowd], began_s, seconds)
 
 
-def times_ms(trials: Mapping[K, Callable[[float], tuple[int, float]]], sizes: Sizes) -> dict[K, list[float]]:
+def times_ms[K](
+    trials: Mapping[K, Callable[[float], tuple[int, float]]], sizes: Sizes
+) -> dict[K, list[float]]:
     """The mean time of an operation in each round, after one round to warm up."""
     timed = {key: partial(trial, sizes.cycle_round_s) for key, trial in trials.items()}
     return {key: [ms for _, ms in each[1:]] for key, each in alternate(timed, 1 + sizes.cycle_rounds).items()}

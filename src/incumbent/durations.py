@@ -1,7 +1,7 @@
 """Durations as people write them: 5, 0.5, "5s", "500 ms", "1.5 min", or a `datetime.timedelta`. PURE."""
 
 import re
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from incumbent.errors import InvalidInput
 
@@ -32,7 +32,7 @@ class TimeDelta(Protocol):
         ...
 
 
-Duration: TypeAlias = float | str | TimeDelta
+Duration = float | str | TimeDelta
 """A number of seconds, a string such as ``"5s"`` or ``"500 ms"``, or a `datetime.timedelta`."""
 
 

@@ -411,7 +411,7 @@ class AlwaysDistant(StrangerEngine):
 
 @breaks("check_waiting_leaves_no_gap", "check_a_rosters_cursor_leaves_no_gap")
 class WatchesFromNow(StrangerEngine):
-    async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+    async def watch(self, group: str, after: object) -> AsyncGenerator[None]:
         async for _ in super().watch(group, self.store.revision):
             yield
 
@@ -480,7 +480,7 @@ class CloseForgetsWatches(StrangerEngine):
 
 @breaks("check_many_watches_wake")
 class OneWatchEach(StrangerEngine):
-    async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+    async def watch(self, group: str, after: object) -> AsyncGenerator[None]:
         if getattr(self, "watching", False):
             await asyncio.Event().wait()
         self.watching = True
@@ -627,7 +627,7 @@ class PrefixIsAPattern(ListingStranger):
 
 @breaks("check_pruning_between_pages_skips_no_group")
 class PagesByOffset(ListingStranger):
-    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup]]:
         offset = 0
         while page := self.page(self.names(prefix)[offset:]):
             offset += len(page)
@@ -656,7 +656,7 @@ class PruningResetsTheRevision(ListingStranger):
 
 @breaks("check_changes_of_groups_are_announced")
 class AnnouncesOnlyLiveGroups(ListingStranger):
-    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None]:
         async with aclosing(super().watch_groups(prefix)) as names:
             async for name in names:
                 if name is None or name in self.names(prefix):

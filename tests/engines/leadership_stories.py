@@ -9,7 +9,7 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import pytest
 
@@ -26,8 +26,8 @@ from incumbent.system.clock import BoottimeClock
 TTL_S: Final = 1.0
 PATIENCE_S: Final = 15.0
 CLOCK: Final = BoottimeClock()
-Client: TypeAlias = Callable[[], Awaitable[Engine]]
-Story: TypeAlias = Callable[["Stage"], Awaitable[None]]
+type Client = Callable[[], Awaitable[Engine]]
+type Story = Callable[[Stage], Awaitable[None]]
 
 
 class Gate:

@@ -18,7 +18,7 @@ class ListingStranger(StrangerEngine):
     def page(self, names: Sequence[str]) -> list[StoredGroup]:
         return [StoredGroup(name, tuple(self.store.groups[name].cells)) for name in names[:GROUPS_PER_PAGE]]
 
-    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup]]:
         after = ""
         while page := self.page([name for name in self.names(prefix) if name > after]):
             after = page[-1].name
@@ -34,7 +34,7 @@ class ListingStranger(StrangerEngine):
         self.store._changed(stored)
         return True
 
-    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None]:
         seen = self.store.revision
         yield None
         while not self._closed:

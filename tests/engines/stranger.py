@@ -17,7 +17,6 @@ import math
 import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from incumbent.engines.api import (
     CELL_BYTES_MIN,
@@ -47,7 +46,6 @@ from incumbent.errors import (
     WatchLost,
 )
 
-T = TypeVar("T")
 REF_PREFIX = b"stranger/1/"
 NS = 1_000_000_000
 
@@ -403,7 +401,7 @@ class StrangerEngine:
     ) -> tuple[Cell, ...]:
         return await self._call("write_cells", lambda: self.store.write_cells(group, writes, claimed))
 
-    async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+    async def watch(self, group: str, after: object) -> AsyncGenerator[None]:
         if not isinstance(after, int):
             raise InvalidInput("after", "is no cursor", "pass the one of a Waiting or a Roster")
         seen, epoch = after, self.store.watch_epoch
@@ -421,7 +419,7 @@ class StrangerEngine:
         self._closed = True
         self.store._wake()
 
-    async def _call(self, method: str, act: Callable[[], T]) -> T:
+    async def _call[T](self, method: str, act: Callable[[], T]) -> T:
         self.calls.append(method)
         await asyncio.sleep(0)
         if self._closed:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 import pytest
@@ -110,7 +110,7 @@ async def until_two_stand(url: str) -> int:
 
 # --- what the file says -----------------------------------------------------------------------------------------------
 
-Origin: TypeAlias = dict[str, Any]
+type Origin = dict[str, Any]
 
 
 def alter(file: Path, change: Callable[[Origin], None]) -> None:

@@ -20,7 +20,7 @@ async def follow(cluster: Cluster, seen: list[Sighting]) -> None:
         seen.append(sighting)  # noqa: PERF401  - each must be seen when it comes
 
 
-async def next_of(sightings: AsyncGenerator[Sighting, None]) -> Sighting:
+async def next_of(sightings: AsyncGenerator[Sighting]) -> Sighting:
     return await anext(sightings)
 
 

@@ -8,9 +8,9 @@ nothing of that reaches (a disk's bytes, a process of its own, one rule of one p
 import json
 import re
 from dataclasses import dataclass
-from typing import ClassVar, Final, NamedTuple, TypeAlias
+from typing import ClassVar, Final, NamedTuple
 
-Command: TypeAlias = tuple[str, ...]
+type Command = tuple[str, ...]
 """After ``python -m``. Exit code 0: all is well; 1: something was found; anything else: it could not run."""
 SCENARIOS: Final = "tests/engines/test_topologies.py"
 
@@ -126,7 +126,7 @@ class Scenario:
         return Finding(f"{self.case}: {found[0].splitlines()[0]}") if found else None
 
 
-Killer: TypeAlias = Seeds | Stories | Explorer | Suite | Scenario
+type Killer = Seeds | Stories | Explorer | Suite | Scenario
 
 
 def errors_in(output: str) -> str:

@@ -8,7 +8,7 @@ import hashlib
 import json
 from pathlib import Path
 from threading import Lock
-from typing import Final, TypeAlias
+from typing import Final
 
 from tests.mutants.laboratory import ROOT
 from tests.mutants.mutant import Killer, Mutant
@@ -16,7 +16,7 @@ from tests.mutants.mutant import Killer, Mutant
 RESULTS: Final = ROOT / ".cache" / "mutants.json"
 KEPT_MAX: Final = 2_000
 """Rows; the oldest are forgotten."""
-Row: TypeAlias = dict[str, str | int | float]
+type Row = dict[str, str | int | float]
 
 
 class Results:

@@ -297,7 +297,7 @@ def test_who_waits_when_the_cluster_object_is_closed_is_told() -> None:
 class Silent(StrangerEngine):
     """Watches do not wake, and do not report that they are lost."""
 
-    async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+    async def watch(self, group: str, after: object) -> AsyncGenerator[None]:
         await asyncio.Event().wait()
         yield
 

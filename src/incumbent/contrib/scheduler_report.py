@@ -4,7 +4,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from incumbent.contrib.tick_record import CELL, LastTick
 from incumbent.leadership.reports.job_runs import OTHER_JOBS, JobsReport, recorded_jobs
@@ -16,7 +16,7 @@ REFRESH_S: Final = 1.0
 QUEUED_MAX: Final = 100_000
 """Reports that may wait for the leader's thread. After that, the oldest are dropped."""
 
-Upcoming: TypeAlias = Callable[[dict[str, float]], dict[str, float]]
+type Upcoming = Callable[[dict[str, float]], dict[str, float]]
 """Corrects the recorded next runs with what the scheduler has in memory. Called on another thread."""
 
 

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -31,7 +31,7 @@ READ_AGAIN_S_MIN: Final = 0.25
 READ_AGAIN_S_MAX: Final = 30.0
 """While a tick is in doubt, the pause between two reads doubles up to this."""
 
-Reports: TypeAlias = dict[str, dict[str, UnstartedTick]]
+type Reports = dict[str, dict[str, UnstartedTick]]
 
 
 class UnstartedTicks:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 import msgspec
 from starlette.applications import Starlette
@@ -24,7 +24,6 @@ from incumbent.text import get_logger
 
 logger = get_logger("incumbent.dashboard")
 
-T = TypeVar("T")
 
 STATIC: Final = Path(__file__).parent / "static"
 MEDIA_TYPES: Final = {
@@ -44,7 +43,7 @@ class _FaultRequest(msgspec.Struct):
     fault: str
 
 
-Operate: TypeAlias = Callable[[Cluster, OperationRequest, str], Awaitable[tuple[bool, str]]]
+type Operate = Callable[[Cluster, OperationRequest, str], Awaitable[tuple[bool, str]]]
 """Carries out a user's request. Returns whether it succeeded, and the result in words."""
 
 
@@ -143,7 +142,7 @@ def _query(request: Request) -> ViewQuery:
     return ViewQuery(view, "", search, given.get("state", ""), start, given.get("sort", ""))
 
 
-async def _body(request: Request, kind: type[T]) -> T:
+async def _body[T](request: Request, kind: type[T]) -> T:
     body = b""
     async for chunk in request.stream():
         body += chunk

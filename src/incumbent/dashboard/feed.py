@@ -64,7 +64,7 @@ class EventFeed:
         self._operations.appendleft((page, operation))
         self.reader.index.notify()
 
-    async def events(self, query: ViewQuery) -> AsyncGenerator[bytes, None]:
+    async def events(self, query: ViewQuery) -> AsyncGenerator[bytes]:
         """Each event has the status, and also the whole view if that has changed."""
         self.viewers += 1
         self.reader.viewed[query.name] += 1

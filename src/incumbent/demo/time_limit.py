@@ -17,7 +17,7 @@ class OutOfTime(TimeoutError):
 
 
 @asynccontextmanager
-async def waiting_for(awaited: str, seconds: float) -> AsyncGenerator[None, None]:
+async def waiting_for(awaited: str, seconds: float) -> AsyncGenerator[None]:
     """Like `asyncio.timeout`, but raises `OutOfTime`."""
     try:
         async with asyncio.timeout(seconds):

@@ -13,7 +13,7 @@ recognize a retry.
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol, TypeAlias, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 CELL_BYTES_MIN = 256 * 1024
 """Every engine takes cells of at least this many bytes."""
@@ -27,7 +27,7 @@ GROUPS_PER_PAGE_MAX = 1000
 TTL_MIN_S = 0.05
 TTL_MAX_S = 3600.0
 
-Ref: TypeAlias = bytes
+type Ref = bytes
 """A serializable, versioned reference to a session, of at most 4 KiB.
 
 Keep it secret, because any process can end the session with it.
@@ -433,7 +433,7 @@ def count_lost_connections(engine: object) -> int:
 class ListingEngine(Protocol):
     """Optional: enumerate and remove groups. `incumbent list`, `incumbent prune` and the dashboard need this."""
 
-    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup]]:
         """Yield the groups whose names start with `prefix`, in pages and in no particular order. Writes nothing.
 
         A group that exists during the whole iteration is yielded once. Groups that the credentials may not read are omitted.
@@ -453,7 +453,7 @@ class ListingEngine(Protocol):
 class AnnouncingEngine(Protocol):
     """Optional: report changes of all groups through one watch. Without this, overviews poll."""
 
-    def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+    def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None]:
         """Yield the name of each group whose members or cells may have changed. Writes nothing.
 
         None means that any group may have changed, and is always the first item: nothing after it is missed. Only the expiry

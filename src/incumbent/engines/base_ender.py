@@ -1,17 +1,14 @@
 """The retry loop and the cached client that the built-in engines' enders share."""
 
 from abc import ABC, abstractmethod
-from typing import ClassVar, Generic, TypeVar
+from typing import ClassVar
 
 from incumbent.engines.api import Ref
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.system.unmocked import sleep
 
-R = TypeVar("R")
-C = TypeVar("C")
 
-
-class BaseEnder(ABC, Generic[R, C]):
+class BaseEnder[R, C](ABC):
     """An `Ender` for references of type R. It keeps one client of type C, for the server of the last reference."""
 
     retry_pause_s: ClassVar[float] = 0.05

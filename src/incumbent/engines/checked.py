@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import wraps
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from incumbent.engines.api import CellWrite, Claimed, Engine, Member, Session
 from incumbent.engines.inputs import (
@@ -16,10 +16,8 @@ from incumbent.engines.inputs import (
 )
 from incumbent.errors import InvalidInput
 
-EngineClass = TypeVar("EngineClass", bound=type)
 
-
-def checked(engine: EngineClass) -> EngineClass:
+def checked[EngineClass: type](engine: EngineClass) -> EngineClass:
     """Class decorator for engines. A call with a bad argument raises InvalidInput, and the engine's own method is not called.
 
     What only the engine can judge stays with it: what a reference or a cursor holds.

@@ -5,7 +5,7 @@ share a sign belong together. A server without signs proves nothing, so it is ne
 """
 
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Set
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 from incumbent.engines.examination import Finding, Severity
 from incumbent.errors import EngineUnavailable, IncumbentError
@@ -15,8 +15,7 @@ from incumbent.system.tasks import gather
 RESPONSE_TIMEOUT_S: Final = 5.0
 """For each step of a comparison, whatever the URL's timeout is. All servers take a step at the same time."""
 NOT_COMPARED: Final = "not-compared"
-Signs: TypeAlias = Set[Hashable]
-T = TypeVar("T")
+type Signs = Set[Hashable]
 
 
 class ServerComparison:
@@ -26,7 +25,7 @@ class ServerComparison:
         self._timeout_s = timeout_s or RESPONSE_TIMEOUT_S
         self._problems: dict[str, str] = {}
 
-    async def ask(self, names: Iterable[str], request: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+    async def ask[T](self, names: Iterable[str], request: Callable[[str], Awaitable[T]]) -> dict[str, T]:
         """Call `request` for all these servers at the same time. Returns the results of those that responded."""
         results: dict[str, T] = {}
 

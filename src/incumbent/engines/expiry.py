@@ -25,13 +25,10 @@ first mark is therefore kept through restarts, and counts once it is `FIRST_MARK
 """
 
 from dataclasses import dataclass
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from incumbent.system.recent import Recent
 
-K = TypeVar("K")
-S = TypeVar("S")
-P = TypeVar("P")
 SIGHTINGS_MAX: Final = 16_384
 """Sessions that are observed. With more, the oldest is forgotten, and its count starts again at the next read."""
 OUTAGE_PARTS: Final = 3
@@ -105,7 +102,7 @@ class QuietCount:
 
 
 @dataclass(slots=True)
-class Sighting(Generic[S, P]):
+class Sighting[S, P]:
     state: S
     place: P  # the server or its run. Renewals may have been lost on the way to another
     lasts_ns: int
@@ -126,7 +123,7 @@ class Sighting(Generic[S, P]):
             self.was_renewed = False
 
 
-class Sightings(Generic[K, S, P]):
+class Sightings[K, S, P]:
     """All times are of one clock.
 
     Report each request with `asking`, and its result with `responded`, `renewed`, `failed`, `write_failed` or `write_denied`.

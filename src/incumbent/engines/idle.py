@@ -8,7 +8,6 @@ from functools import wraps
 from typing import Any, Final
 
 from incumbent.engines.api import Ref, Session
-from incumbent.engines.checked import EngineClass
 from incumbent.system.fork import OwningProcess
 
 IDLE_S: Final = 15.0
@@ -73,7 +72,7 @@ class IdleTimer:
             self._on_idle()
 
 
-def timing_idleness(engine: EngineClass) -> EngineClass:
+def timing_idleness[EngineClass: type](engine: EngineClass) -> EngineClass:
     """Class decorator that reports every call, watch and session to the engine's `idle`, which is an IdleTimer."""
     for name in filter(vars(engine).__contains__, (*_CALLS, *_STREAMS)):
         setattr(engine, name, (_call if name in _CALLS else _stream)(getattr(engine, name)))
@@ -99,7 +98,7 @@ def _call(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _stream(method: Callable[..., Any]) -> Callable[..., Any]:
-    async def items(idle: IdleTimer, source: AsyncGenerator[Any, None]) -> AsyncGenerator[Any, None]:
+    async def items(idle: IdleTimer, source: AsyncGenerator[Any]) -> AsyncGenerator[Any]:
         with idle:
             async with aclosing(source):
                 async for item in source:

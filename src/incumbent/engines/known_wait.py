@@ -3,14 +3,10 @@
 That is not an outage, so callers wait for its end even if they have a timeout. A `Client` reports when it ends instead.
 """
 
-from typing import TypeVar
-
 from incumbent.errors import EngineError
 
-E = TypeVar("E", bound=EngineError)
 
-
-def known_wait(error: E, left_s: float = 0.0) -> E:
+def known_wait[E: EngineError](error: E, left_s: float = 0.0) -> E:
     vars(error)["_known_wait_s"] = left_s  # not a subclass, because engines raise different public types
     return error
 

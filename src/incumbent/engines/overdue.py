@@ -5,7 +5,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextvars import Context
 from random import Random
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from incumbent.engines.expiry import Sightings, Silence, WallTimes
 from incumbent.errors import IncumbentError, NotAllowed
@@ -15,7 +15,6 @@ from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
-K = TypeVar("K")
 LOOK_EVERY_S: Final = 8.0
 """At most. With the recommended TTL, a later caller's wait then fits into gunicorn's default limit of 30 s."""
 LOOKERS_MAX: Final = 8
@@ -31,7 +30,7 @@ class NewMark(NamedTuple):
     first: WallTimes
 
 
-class OverdueMarks(Generic[K]):
+class OverdueMarks[K]:
     """Belongs to one engine."""
 
     def __init__(

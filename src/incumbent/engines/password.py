@@ -16,7 +16,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote
 
 from incumbent.engines.reference import URL_BYTES_MAX
@@ -29,7 +29,6 @@ from incumbent.system.threads import DaemonExecutor
 from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
-T = TypeVar("T")
 logger: Final = get_logger(__name__)
 PASSWORD_FILE_BYTES_MAX: Final = 16 * 1024
 """Large enough for the signed tokens that cloud providers use as passwords."""
@@ -86,7 +85,7 @@ class Password:
             self._last_problem = error.problem
         return self._last_read
 
-    async def log_in(self, connect: Callable[[], Awaitable[T]]) -> T:
+    async def log_in[T](self, connect: Callable[[], Awaitable[T]]) -> T:
         """Call `connect`, which uses `current` and raises NotAllowed if the server rejects that."""
         return await connect()
 
@@ -119,7 +118,7 @@ class PasswordFunction(Password):
             await sleep(POLL_S)
         call.result()
 
-    async def log_in(self, connect: Callable[[], Awaitable[T]]) -> T:
+    async def log_in[T](self, connect: Callable[[], Awaitable[T]]) -> T:
         """While the function is slow or fails, use its previous result until the server rejects that."""
         try:
             await self.refresh(SLOW_S)

@@ -8,13 +8,13 @@ busy, the short lease uses one of its own. That also saves it if the shared one 
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from incumbent.system.tasks import start_task
 
 uses_own_connection: Final = ContextVar("incumbent_own_connection", default=False)
 """If set, the engine sends the request on a new connection, and closes it afterwards."""
-Renewal: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
+type Renewal = Callable[[], Coroutine[Any, Any, None]]
 
 
 class RenewalLanes:

@@ -2,14 +2,12 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Any, Protocol, Self, TypeGuard, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeGuard
 
 from incumbent.engines.api import Engine
 
 if TYPE_CHECKING:
     from incumbent.engines.overdue import OverdueMarks  # imports asyncio
-
-K = TypeVar("K")
 
 
 class AdaptableSettings(ABC):
@@ -22,7 +20,7 @@ class AdaptableSettings(ABC):
         """Return the settings with which to open the engine for these guarantees."""
 
 
-class HasOverdueMarks(Protocol[K]):
+class HasOverdueMarks[K](Protocol):
     """An engine that uses wall clocks to end overdue sessions sooner: see `engines.expiry`. `K` identifies a session."""
 
     overdue_marks: OverdueMarks[K]

@@ -15,7 +15,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import Context
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from incumbent.engines.quiet import may_be_quiet
@@ -42,9 +42,9 @@ RINGS_MAX: Final = 4096
 SECOND_S: Final = 0.1
 """A member that has become second is woken after this long, unless it is first by then. That saves a claim in a quick queue."""
 
-Ready: TypeAlias = Callable[[], None]
-Wake: TypeAlias = Callable[[str], None]
-Listen: TypeAlias = Callable[[Ready, Wake], Awaitable[None]]
+type Ready = Callable[[], None]
+type Wake = Callable[[str], None]
+type Listen = Callable[[Ready, Wake], Awaitable[None]]
 """Listens for changes. Calls `Ready` once every later commit will be noticed, and `Wake` for each group that changed. Raises
 IncumbentError when the connection is lost. Returns at once if the server cannot notify: then watches look every `poll_s` seconds.
 
@@ -108,7 +108,7 @@ class Wakeups:
         return self._listen is None
 
     @contextmanager
-    def watching(self, channel: str = COMMON) -> Generator[None, None, None]:
+    def watching(self, channel: str = COMMON) -> Generator[None]:
         """Keeps the subscription during a watch."""
         self._watches[channel] += 1
         try:
@@ -138,7 +138,7 @@ class Wakeups:
     # --- for the listener -----------------------------------------------------------------------------------------
 
     @asynccontextmanager
-    async def until_channels_change(self) -> AsyncGenerator[None, None]:
+    async def until_channels_change(self) -> AsyncGenerator[None]:
         """Cancels the block when `channels` changes."""
         self._changes_channels = True
         try:
@@ -188,9 +188,7 @@ class Wakeups:
             pass
         self._check(losses)
 
-    async def watch_place(
-        self, group: str, count: Callable[[], Awaitable[int]]
-    ) -> AsyncGenerator[None, None]:
+    async def watch_place(self, group: str, count: Callable[[], Awaitable[int]]) -> AsyncGenerator[None]:
         """The watch of a `PlaceCursor`. `count` returns the members in front, or 0 if one of the cursor's is gone.
 
         Notifications don't say what has changed. But a member needs a change for each place that it advances, so it
@@ -211,7 +209,7 @@ class Wakeups:
 
     async def watch_bell(
         self, group: str, cursor: BellCursor, count: Callable[[], Awaitable[int]]
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         """The watch of a `BellCursor`. It only calls `count`, as in `watch_place`, if it may have missed a ring."""
         losses, bell, since = self._losses, f"\0{cursor.place.own} {group}", cursor.since
         with self.watching(cursor.channel):

@@ -5,7 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
 from incumbent.fencing.connection import ConnectionSource, opened_before_fork
@@ -17,9 +17,6 @@ from incumbent.fencing.sql import refused_in, seen_in
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
-
-C = TypeVar("C")
-T = TypeVar("T")
 
 
 class TokenCheck(Protocol):
@@ -38,7 +35,7 @@ class TokenCheck(Protocol):
     def state(self, cursor: SqlCursor) -> Any: ...
 
 
-class SqlFence(ABC, Generic[C]):
+class SqlFence[C](ABC):
     """The fence of one election in one database. The block of `write` gets a cursor of the driver."""
 
     exclusive: bool = True
@@ -128,7 +125,7 @@ class SqlFence(ABC, Generic[C]):
         return self._source.current
 
     @contextmanager
-    def _transaction(self, first: Callable[[C], T]) -> Iterator[tuple[C, T]]:
+    def _transaction[T](self, first: Callable[[C], T]) -> Iterator[tuple[C, T]]:
         """Begin a transaction with `first`. The block must end it, unless it raises.
 
         If the fence's own connection turns out to be lost or read-only, `first` is repeated once on a new one.
@@ -169,7 +166,7 @@ class SqlFence(ABC, Generic[C]):
             raise self._unavailable(error) from error
         self._source.adopt(connection)
 
-    def _begin(self, first: Callable[[C], T]) -> tuple[C, T]:
+    def _begin[T](self, first: Callable[[C], T]) -> tuple[C, T]:
         cursor = self._start()
         try:
             return cursor, first(cursor)
@@ -207,10 +204,10 @@ class SqlFence(ABC, Generic[C]):
         """Whether the driver's error means that the server accepts no writes."""
         return False
 
-    def _check_still_open(self) -> None:
+    def _check_still_open(self) -> None:  # noqa: B027
         """Raise unless the current transaction is the one with the check, if `_commit` can't tell."""
 
-    def _finish(self, cursor: C) -> None:
+    def _finish(self, cursor: C) -> None:  # noqa: B027
         """Called when a block has ended, in any way."""
 
     @abstractmethod

@@ -7,7 +7,7 @@ the order of their grants, then the keys in ascending order. Equal states give e
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -47,8 +47,6 @@ _heads = msgspec.msgpack.Decoder(_Head)
 _leases = msgspec.msgpack.Decoder(tuple[SavedLease, ...])
 _values = msgspec.msgpack.Decoder(tuple[KeyValue, ...])
 
-Item = TypeVar("Item", SavedLease, KeyValue)
-
 
 @dataclass(frozen=True, slots=True)
 class FrozenMachine:
@@ -65,7 +63,7 @@ class FrozenMachine:
         yield from _blocks(self.values, lambda value: _ITEM_BYTES + len(value.key) + len(value.value))
 
 
-def _blocks(items: Sequence[Item], size_of: Any) -> Iterator[bytes]:
+def _blocks[Item: (SavedLease, KeyValue)](items: Sequence[Item], size_of: Any) -> Iterator[bytes]:
     block: list[Item] = []
     size = 0
     for item in items:

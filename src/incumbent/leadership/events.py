@@ -6,7 +6,6 @@ Each term has exactly one ELECTED, then any number of EXTENDED and JEOPARDY, the
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import TypeAlias
 
 from incumbent.leadership.reasons import Reason
 
@@ -53,7 +52,7 @@ class TermEvent:
     """Whether a one-off job has finished, so that no further leader is expected."""
 
 
-Listener: TypeAlias = Callable[[TermEvent], None]
+type Listener = Callable[[TermEvent], None]
 """The type of an election's `listener`: a function that takes a `TermEvent`."""
 
 

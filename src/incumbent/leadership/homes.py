@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Any, Generic, Protocol, TypeIs, TypeVar, cast
+from typing import Any, Protocol, TypeIs, cast
 
 from incumbent.leadership.blocking import blocking
 from incumbent.leadership.blocking.connection import OnRunningLoop
@@ -13,24 +13,19 @@ from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.election import Campaign
 from incumbent.leadership.hosts.hold import Hold, HoldRequest, LoopHold
 
-R = TypeVar("R")
-R_co = TypeVar("R_co", covariant=True)
-T = TypeVar("T")
-U = TypeVar("U")
 
-
-class Home(Protocol[R_co]):
+class Home[R](Protocol):
     """Provides access to an object that lives on a cluster's event loop. See `Remote` for the methods."""
 
-    def hold(
-        self, request: HoldRequest, block: Callable[[R_co], AbstractAsyncContextManager[T]]
+    def hold[T](
+        self, request: HoldRequest, block: Callable[[R], AbstractAsyncContextManager[T]]
     ) -> Hold[T]: ...
 
-    def try_hold(
-        self, request: HoldRequest, block: TimedBlock[R_co, T], wait: TimedWait
+    def try_hold[T](
+        self, request: HoldRequest, block: TimedBlock[R, T], wait: TimedWait
     ) -> Hold[T | None]: ...
 
-    async def read_async(self, read: Callable[[R_co], Awaitable[T]], unknown: U) -> T | U: ...
+    async def read_async[T, U](self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U: ...
 
 
 def is_blocking(cluster: Cluster | blocking.Cluster) -> TypeIs[blocking.Cluster]:
@@ -45,7 +40,7 @@ def on_running_loop(cluster: Cluster | blocking.Cluster) -> AbstractAsyncContext
     return nullcontext(cluster)
 
 
-def home_of(
+def home_of[R](
     cluster: Cluster | blocking.Cluster, make: Callable[[Cluster], R], before_block: BeforeBlock
 ) -> Home[R]:
     """Create an object with `make`, for either kind of cluster."""
@@ -54,17 +49,17 @@ def home_of(
     return _Local(context_of(cluster), make(cluster))
 
 
-class _Local(Generic[R]):
+class _Local[R]:
     def __init__(self, context: object, inner: R) -> None:
         self._context, self.inner = context, inner
 
-    def hold(self, request: HoldRequest, block: Callable[[R], AbstractAsyncContextManager[T]]) -> Hold[T]:
+    def hold[T](self, request: HoldRequest, block: Callable[[R], AbstractAsyncContextManager[T]]) -> Hold[T]:
         manager = block(self.inner)
         kind: Any = Campaign if issubclass(type(manager), CampaignRun) else LoopHold
         return cast("Hold[T]", kind(self._context, request, manager))
 
-    def try_hold(self, request: HoldRequest, block: TimedBlock[R, T], wait: TimedWait) -> Hold[T | None]:
+    def try_hold[T](self, request: HoldRequest, block: TimedBlock[R, T], wait: TimedWait) -> Hold[T | None]:
         return LoopHold(self._context, request._replace(waits=False), block(self.inner, wait))
 
-    async def read_async(self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:  # noqa: ARG002
+    async def read_async[T, U](self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:  # noqa: ARG002
         return await read(self.inner)

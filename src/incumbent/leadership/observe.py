@@ -27,7 +27,7 @@ SETTLE_S: Final = 0.5
 SETTLE_PAUSE_S_MIN: Final = 0.01
 
 
-async def observe(context: ClientContext, election: str) -> AsyncGenerator[Sighting, None]:
+async def observe(context: ClientContext, election: str) -> AsyncGenerator[Sighting]:
     """Yield who leads: first as of now, then after each change, the latest only (P26).
 
     A Leader led at the revision that was read (P36), and tokens never fall (P37). UNKNOWN: the engine did not respond for `outage_s`,

@@ -62,7 +62,7 @@ def slot_count(value: bytes | None) -> int | None:
 
 async def prune(
     engine: Engine, options: PruneOptions, wall_ms: Callable[[], int]
-) -> AsyncGenerator[tuple[str, KeptFor | None], None]:
+) -> AsyncGenerator[tuple[str, KeptFor | None]]:
     """Yield each election's name, and why it was kept or None if it was removed. Safe to repeat after an error.
 
     Raises NotAllowed at the end if the credentials may read an unused election but not remove it.

@@ -3,7 +3,6 @@
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from typing import TypeVar
 
 from incumbent.engines.api import Engine
 from incumbent.engines.quiet import OBSERVE_EVERY_S, may_be_quiet
@@ -14,8 +13,6 @@ from incumbent.leadership.state.queue import named
 from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import TRANSIENT, Tasks, log
 from incumbent.system.backoff import Backoff
-
-T = TypeVar("T")
 
 
 class GroupWatch:
@@ -64,7 +61,7 @@ class GroupWatch:
             self._news.set()
 
 
-async def wait_until(
+async def wait_until[T](
     context: ClientContext, election: str, result: Callable[[ElectionState], T | None], timeout_s: float
 ) -> T | None:
     """Read the election, with its history, after each change until `result` returns something. Returns None after `timeout_s`.
@@ -113,7 +110,9 @@ async def renewed_watch(
     return GroupWatch(context.engine, group, cursor, context.tasks)
 
 
-async def read_or_give_up(context: ClientContext, group: str, look: Callable[[], Awaitable[T]]) -> T | None:
+async def read_or_give_up[T](
+    context: ClientContext, group: str, look: Callable[[], Awaitable[T]]
+) -> T | None:
     """Call `look` until it succeeds, for at most `outage_s`. Returns None if the engine did not respond."""
     context.check_open()
     backoff = Backoff(context.environment.rng, max_s=context.outage_s / 4)
@@ -140,13 +139,13 @@ async def read_or_give_up(context: ClientContext, group: str, look: Callable[[],
     return None
 
 
-async def follow_group(
+async def follow_group[T](
     context: ClientContext,
     group: str,
     look: Callable[[], Awaitable[T]],
     cursor: Callable[[T], object],
     poll_s: Callable[[T], float] = lambda _: math.inf,
-) -> AsyncGenerator[T | None, None]:
+) -> AsyncGenerator[T | None]:
     """Yield what `look` finds: first as of now, then after each change, the latest only. None: the engine did not respond for
     `outage_s`. The same value may come again. `cursor` returns the cursor of the roster that was read, and `poll_s` can
     shorten the time until the next read."""

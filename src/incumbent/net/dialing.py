@@ -8,27 +8,24 @@ import asyncio
 import ssl
 from collections.abc import Callable, Coroutine, Iterable
 from contextvars import Context
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from incumbent.net.resolver import resolve
 from incumbent.system.tasks import start_task
-
-A = TypeVar("A")
-P = TypeVar("P")
 
 NEXT_ADDRESS_S: Final = 0.25
 """After this time without a connection, the next address is tried too (RFC 8305)."""
 CLOSED_IN_HANDSHAKE: Final = "the server closed the connection during the handshake, so it may not use TLS"
 
 
-async def open_streams(
+async def open_streams[P](
     connect: Callable[[str], Coroutine[Any, Any, tuple[P, asyncio.StreamWriter]]], host: str
 ) -> tuple[P, asyncio.StreamWriter]:
     """Like `connect_to_any`, for `asyncio.open_connection`."""
     return await _race(connect, await resolve(host), lambda opened: opened[1].transport)
 
 
-async def connect_to_any(
+async def connect_to_any[P](
     connect: Callable[[str], Coroutine[Any, Any, tuple[asyncio.Transport, P]]], host: str
 ) -> tuple[asyncio.Transport, P]:
     """Call `connect` with the host's IP addresses, and return the first connection. Raises OSError."""
@@ -60,7 +57,7 @@ async def connect_protocol(
     return await _race(connect, addresses, lambda transport: transport)
 
 
-async def _race(
+async def _race[P](
     connect: Callable[[str], Coroutine[Any, Any, P]],
     addresses: list[str],
     transport_of: Callable[[P], asyncio.WriteTransport],
@@ -80,7 +77,7 @@ async def _race(
     return opened
 
 
-async def first_to_respond(
+async def first_to_respond[A, P](
     ask: Callable[[A], Coroutine[Any, Any, P]],
     addresses: Iterable[A],
     on_error: Callable[[Exception], None],

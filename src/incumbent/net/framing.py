@@ -1,19 +1,17 @@
 """Length-prefixed frames: a 4-byte big-endian length, then that many bytes. PURE."""
 
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from incumbent.errors import ProtocolViolation
-
-F = TypeVar("F")
 
 LENGTH_BYTES: Final = 4
 MALFORMED: Final = (ValueError, RecursionError)
 """What msgspec raises for bad input. DecodeError and UnicodeDecodeError are ValueErrors; deep nesting is a RecursionError."""
 
 
-class FrameCodec(Generic[F]):
+class FrameCodec[F]:
     """Encodes and decodes one protocol's frames as MessagePack. `frames` is a union of tagged structs."""
 
     def __init__(self, frames: Any) -> None:

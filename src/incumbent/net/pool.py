@@ -8,17 +8,15 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextvars import Context
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from incumbent.system.clock import BoottimeClock
-
-C = TypeVar("C")
 
 IDLE_S_MAX: Final = 60.0
 """How long an unused connection stays open. Proxies and NATs forget one after some minutes, often without telling."""
 
 
-class ConnectionPool(Generic[C]):
+class ConnectionPool[C]:
     """The idle connections to one server. The most recently used one is reused first, so that spare ones expire.
 
     A connection that was taken belongs to the caller, who gives it back or discards it.

@@ -9,7 +9,7 @@ import math
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from incumbent.errors import EngineUnavailable
 from incumbent.net.pool import ConnectionPool
@@ -19,7 +19,6 @@ from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
-C = TypeVar("C")
 
 WAIT_S_MAX: Final = 0.25
 """How long calls wait for a busy connection within one second, in total, before they open another."""
@@ -76,7 +75,7 @@ class ConnectionShortage:
             )
 
 
-class SharedConnections(Generic[C]):
+class SharedConnections[C]:
     """`urgent` stands for renewals. Pass each connection from `take` to `give_back` or `drop`."""
 
     def __init__(self, calls: ConnectionPool[C], reserved: ConnectionPool[C]) -> None:

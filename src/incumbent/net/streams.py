@@ -7,7 +7,7 @@ too many requests in progress. That cannot deadlock, because nobody else stops r
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 from incumbent.errors import ProtocolViolation
 from incumbent.net.framing import FrameCodec, FrameReader
@@ -15,7 +15,6 @@ from incumbent.net.sockets import configure_socket
 from incumbent.net.tls import names_of
 from incumbent.text import get_logger
 
-F = TypeVar("F")
 logger = get_logger("incumbent.recipes")
 
 MESSAGE_FRAME_BYTES_MAX: Final = 16 << 20
@@ -44,7 +43,7 @@ def is_at_limit(requests: int, size: int) -> bool:
     return requests >= REQUESTS_MAX or size >= REQUEST_BYTES_MAX
 
 
-class MessageStream(asyncio.Protocol, Generic[F]):
+class MessageStream[F](asyncio.Protocol):
     """One connection. `on_frame` raises ProtocolViolation for a frame out of place, which ends the connection."""
 
     def __init__(

@@ -16,7 +16,7 @@ from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address
@@ -38,8 +38,6 @@ _NOT_TLS: Final = (
     "UNEXPECTED_EOF_WHILE_READING",
     "RECORD_LAYER_FAILURE",
 )
-P = TypeVar("P", bound=asyncio.Protocol)
-T = TypeVar("T")
 logger: Final = get_logger("incumbent")
 _in_use: Final[set[weakref.ref[Tls]]] = set()  # unlike a WeakSet, any thread can copy it
 
@@ -77,7 +75,7 @@ class TlsFiles:
         return cls(Path(certificate or ""), Path(key or ""), Path(ca or ""))
 
 
-class Reloader(Generic[T]):
+class Reloader[T]:
     """Holds what `load` makes of `files`, and loads it again when they change, so that a renewal needs no restart.
 
     `load` raises InvalidInput if the files cannot be used. The first time, the caller gets that error.
@@ -250,7 +248,9 @@ def _dns_names(certificate: dict[str, Any]) -> frozenset[str]:
     return frozenset(value.lower() for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS")
 
 
-async def dial(make: Callable[[], P], address: Address, tls: Tls | None) -> asyncio.Transport:
+async def dial[P: asyncio.Protocol](
+    make: Callable[[], P], address: Address, tls: Tls | None
+) -> asyncio.Transport:
     """Connect, with a TLS handshake if `tls` is given. Raises OSError with a readable reason. The caller must check the certificate with
     `examine_certificate` or `examine_voter` once the hello has arrived."""
     secured: dict[str, Any] = {} if tls is None else {"ssl": tls.client(), "server_hostname": ""}
@@ -260,7 +260,7 @@ async def dial(make: Callable[[], P], address: Address, tls: Tls | None) -> asyn
         raise ConnectionError(explain(error)) from error
 
 
-async def accept(
+async def accept[P: asyncio.Protocol](
     make: Callable[[], P], sock: socket.socket, tls: Tls | None, seconds: float
 ) -> asyncio.Transport:
     """Take over an accepted connection, with a TLS handshake if `tls` is given. Raises OSError as `dial` does."""

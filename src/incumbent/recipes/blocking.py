@@ -17,7 +17,7 @@ from collections.abc import Callable, Generator
 from copy import copy
 from datetime import tzinfo
 from functools import partial
-from typing import Literal, TypeAlias, TypeVar
+from typing import Literal
 
 from incumbent.durations import Duration
 from incumbent.leadership import connect as asynchronous
@@ -40,12 +40,11 @@ from incumbent.system import callbacks
 
 __all__ = ["LeaderValue", "Lock", "Membership", "Ring", "Schedule", "Semaphore", "Sequence"]
 
-R = TypeVar("R")
 
-Work: TypeAlias = Callable[[Tick, Term], object]
+type Work = Callable[[Tick, Term], object]
 
 
-class BlockingRecipe(BlockingWrapper[R]):
+class BlockingRecipe[R](BlockingWrapper[R]):
     """A recipe that lives on a cluster object's event loop."""
 
     def __init__(
@@ -118,7 +117,7 @@ class Membership(BlockingRecipe[membership.Membership]):
         """
         return self._remote.read(membership.Membership.members, UNKNOWN)
 
-    def watch(self) -> Generator[News | Unknown, None, None]:
+    def watch(self) -> Generator[News | Unknown]:
         """Yield News with all members, then block until each change. Rapid changes are merged.
 
         Yields UNKNOWN during an outage, like `members`. Raises EngineUnavailable when the cluster object is closed.
@@ -273,7 +272,7 @@ class LeaderValue(BlockingRecipe[leader_value.LeaderValue]):
         """`delete` for async code."""
         await self._remote.call_async(lambda inner: inner.delete(term))
 
-    def watch(self) -> Generator[bytes, None, None]:
+    def watch(self) -> Generator[bytes]:
         """Yield the value, if there is one, then block until each newer one. Rapid changes are merged."""
         return self._remote.each(leader_value.LeaderValue.watch)
 
@@ -302,7 +301,7 @@ class Ring(BlockingRecipe[ring.Ring]):
 
         self._remote.run(serve)
 
-    def views(self) -> Generator[View, None, None]:
+    def views(self) -> Generator[View]:
         """Yield the current view, if there is one, then block until each newer one. See `incumbent.recipes.Ring.views`.
 
         Raises InvalidInput if the engine holds something other than a view, and EngineUnavailable when the cluster object is

@@ -89,7 +89,7 @@ class Membership:
         return LoopHold(self._context, HoldRequest(self._group), self._joined(metadata))
 
     @asynccontextmanager
-    async def _joined(self, metadata: bytes | str) -> AsyncGenerator[None, None]:
+    async def _joined(self, metadata: bytes | str) -> AsyncGenerator[None]:
         self._context.check_open()
         value = member_value(self.member, _encoded(metadata))
         stay = LastingMember(self._context, self._group, value, ttl=self._context.lease_ttl)
@@ -131,7 +131,7 @@ class Membership:
         )
         return UNKNOWN if roster is None else _peers(roster)
 
-    async def watch(self) -> AsyncGenerator[News | Unknown, None]:
+    async def watch(self) -> AsyncGenerator[News | Unknown]:
         """Yield `News` that lists all members as joined, and then `News` for each change.
 
         Rapid changes are merged, so a member that joins and leaves between two reads is never seen. If the

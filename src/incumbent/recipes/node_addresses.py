@@ -8,9 +8,7 @@
 """
 
 from collections.abc import Hashable, Iterable
-from typing import Final, Generic, TypeVar
-
-A = TypeVar("A", bound=Hashable)
+from typing import Final
 
 ALONE_S: Final = 5.0
 """Longer than a client takes to reconnect, so that a stranger can't win a race after a network failure."""
@@ -21,7 +19,7 @@ STRANGER_IGNORED: Final = (
 )
 
 
-class NodeAddresses(Generic[A]):
+class NodeAddresses[A: Hashable]:
     """A client's initial addresses, and those that it has learned."""
 
     def __init__(self, initial: Iterable[A]) -> None:
@@ -43,7 +41,7 @@ class NodeAddresses(Generic[A]):
         self.replace(list(self._current)[-LEARNED_MAX:])
 
 
-class NodeTrust(Generic[A]):
+class NodeTrust[A: Hashable]:
     """Decides whether to follow a stranger.
 
     A new client can't know which installation is its own. Until the addresses in `untried` have had their first

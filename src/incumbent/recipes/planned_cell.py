@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.errors import MemberGone, NotFirst, VersionConflict
@@ -14,11 +14,10 @@ from incumbent.leadership.watch import GroupWatch, follow_group, read_or_give_up
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
-T = TypeVar("T")
 logger: Final = get_logger(__name__)
 
 
-class PlannedCell(Generic[T]):
+class PlannedCell[T]:
     """The cell `name` of `election`, whose leader is the coordinator. `group` has the members."""
 
     def __init__(
@@ -39,14 +38,14 @@ class PlannedCell(Generic[T]):
                 await self._context.ask(partial(self._engine.write_cells, self._election, [write], None))
         return self._decode(cell.value)
 
-    async def values(self) -> AsyncGenerator[T, None]:
+    async def values(self) -> AsyncGenerator[T]:
         """Yields the value as it is now, if there is one, and then each newer one. If a reader is slow, the newest only."""
         async with aclosing(self.cells()) as cells:
             async for cell in cells:
                 if cell.value is not None:
                     yield self._decode(cell.value)
 
-    async def cells(self) -> AsyncGenerator[Cell, None]:
+    async def cells(self) -> AsyncGenerator[Cell]:
         """As `values`, with their versions."""
         seen = Cell(None, 0)
         async with aclosing(self._follow(self._read)) as cells:
@@ -56,7 +55,7 @@ class PlannedCell(Generic[T]):
                     seen = cell
                     yield cell
 
-    def cells_and_candidates(self) -> AsyncGenerator[tuple[Cell, Roster], None]:
+    def cells_and_candidates(self) -> AsyncGenerator[tuple[Cell, Roster]]:
         """Yield the cell and the election's candidates whenever either may have changed. The candidates are read last."""
 
         async def read() -> tuple[Cell, Roster]:
@@ -65,7 +64,7 @@ class PlannedCell(Generic[T]):
 
         return self._follow(read)
 
-    async def _follow[R](self, read: Callable[[], Awaitable[R]]) -> AsyncGenerator[R, None]:
+    async def _follow[R](self, read: Callable[[], Awaitable[R]]) -> AsyncGenerator[R]:
         """Yield the result of `read` now, and whenever the election may have changed."""
         context = self._context
         election = self._election

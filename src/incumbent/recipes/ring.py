@@ -83,7 +83,7 @@ class Ring:
             while True:  # after a handover, campaign again
                 await self._election.run(leader_work, value=self._process_id)
 
-    async def views(self) -> AsyncGenerator[View, None]:
+    async def views(self) -> AsyncGenerator[View]:
         """Yield the current view, if there is one, and then each newer one.
 
         Epochs never decrease, and rapid changes are merged. The last view stays valid while the engine is
@@ -106,7 +106,7 @@ class Ring:
                     last = own_view
                     yield own_view
 
-    async def _follow(self, cluster: Cluster) -> AsyncGenerator[tuple[View, bool], None]:
+    async def _follow(self, cluster: Cluster) -> AsyncGenerator[tuple[View, bool]]:
         """Yield the newest view, and whether this process was the last to be seen with the node's name."""
         view: View | None = None
         holder: bytes | None = None

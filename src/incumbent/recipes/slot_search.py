@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Seque
 from contextlib import AsyncExitStack, aclosing, suppress
 from functools import cache, partial
 from itertools import filterfalse, islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from incumbent.engines.api import Roster
 from incumbent.errors import EngineUnavailable
@@ -29,8 +29,6 @@ from incumbent.leadership.term import Term
 from incumbent.leadership.watch import GroupWatch
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import gather
-
-T = TypeVar("T")
 
 SINGLE_READS: Final = 3
 """A caller that expects a free slot reads this many one by one."""
@@ -83,7 +81,7 @@ class SlotSearch:
         self,
         held: AsyncExitStack,
         familiar: set[int],
-        found: AsyncGenerator[tuple[int, Roster], None],
+        found: AsyncGenerator[tuple[int, Roster]],
         *,
         skip: int = 0,
     ) -> TakenSlot | None:
@@ -98,7 +96,7 @@ class SlotSearch:
                     return taken
         return None
 
-    async def _spare(self) -> AsyncGenerator[tuple[int, Roster], None]:
+    async def _spare(self) -> AsyncGenerator[tuple[int, Roster]]:
         """Yield the slots that are free, and then those that may be about to be."""
         rosters = dict[int, Roster]()
         async for found in self._empty(self._unused(), rosters):
@@ -236,7 +234,7 @@ class SlotSearch:
 
     async def _empty(
         self, numbers: Iterator[int], rosters: dict[int, Roster], *, is_queued: bool = False
-    ) -> AsyncGenerator[tuple[int, Roster], None]:
+    ) -> AsyncGenerator[tuple[int, Roster]]:
         """Read slots into `rosters`, and yield those without members. A caller that `is_queued` expects few, and outlasts an outage."""
         singly = 1 if is_queued else SINGLE_READS
         while batch := list(islice(numbers, _batch_size(len(rosters), singly=singly))):
@@ -258,13 +256,13 @@ class SlotSearch:
             context.saw_holder(group, roster)
         return dict(zip(numbers, rosters, strict=True))
 
-    async def ask(self, act: Callable[[], Awaitable[T]], *, continues: bool = True) -> T:
+    async def ask[T](self, act: Callable[[], Awaitable[T]], *, continues: bool = True) -> T:
         """Make an engine call until it is answered."""
         context = self._context
         lane = context.lock_turns.claims
         return await context.after_known_wait(partial(context.ask_in, lane, act, continues=continues))
 
-    async def in_time(self, step: Awaitable[T]) -> T:
+    async def in_time[T](self, step: Awaitable[T]) -> T:
         """Raises EngineUnavailable if `step` takes as long as an outage."""
         context = self._context
 

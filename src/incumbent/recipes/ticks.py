@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final, TypeAlias
+from typing import Final
 
 from incumbent import durations
 from incumbent.durations import Duration
@@ -22,7 +22,7 @@ JUST_BEFORE_S: Final = 0.001
 """Asking for the tick after a time this much earlier includes one at that time, even if the function rounds."""
 EVERY_S_MIN: Final = 0.01
 
-Ticks: TypeAlias = Callable[[float], float]
+type Ticks = Callable[[float], float]
 """A function that returns the first tick after a Unix time, or infinity if there is none.
 
 Its result must depend only on its argument.

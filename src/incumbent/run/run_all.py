@@ -8,7 +8,7 @@ import os
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from incumbent.errors import IncumbentError
 from incumbent.run import signals
@@ -25,7 +25,7 @@ from incumbent.text import get_logger
 logger = get_logger("incumbent.run")
 
 REAP_AGAIN_S: Final = 0.02
-Entries: TypeAlias = Mapping[str, ElectionEntry]
+type Entries = Mapping[str, ElectionEntry]
 
 
 class Supervisors:

@@ -18,10 +18,9 @@ import math
 import selectors
 from collections.abc import Callable, Coroutine, Hashable, Mapping
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakSet
 
-T = TypeVar("T")
 NS_PER_S: Final = 1_000_000_000
 START_NS: Final = 1_000 * NS_PER_S
 """Not 0, to find code that takes 0 for "never"."""
@@ -205,7 +204,7 @@ class Simulation:
         self.clock.move_to(end_ns)
 
 
-def simulate(story: Callable[[Simulation], Coroutine[Any, Any, T]], *, seed: int = 0) -> T:
+def simulate[T](story: Callable[[Simulation], Coroutine[Any, Any, T]], *, seed: int = 0) -> T:
     """Run `story` in virtual time and return its result. An error gets a note with the seed."""
     sim = Simulation(seed)
     try:

@@ -5,7 +5,7 @@ import selectors
 from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
-from typing import Any, Final, TypeVar, TypeVarTuple
+from typing import Any, Final
 
 from incumbent.system import native
 from incumbent.system.background_thread import BackgroundThread, Inbox, new_inbox
@@ -13,8 +13,6 @@ from incumbent.system.threads import DaemonExecutor
 
 __all__ = ["BackgroundLoop", "BackgroundThread", "Inbox", "new_inbox"]
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 HELPERS_MAX: Final = 8
 """Threads for calls that block, such as looking up host names."""
 
@@ -69,7 +67,7 @@ class BackgroundLoop(asyncio.SelectorEventLoop):
         look_up = native.original("socket", "getaddrinfo")
         return await self.run_in_executor(None, look_up, host, port, family, type, proto, flags)
 
-    def run_in_executor(
+    def run_in_executor[*Ts, T](
         self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
     ) -> asyncio.Future[T]:
         return super().run_in_executor(executor or self._helpers, func, *args)

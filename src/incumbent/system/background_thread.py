@@ -5,15 +5,13 @@ import queue
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from incumbent.system import native
 from incumbent.system.unmocked import Thread, daemon_thread
 
-T = TypeVar("T")
 
-
-class Inbox(Protocol[T]):
+class Inbox[T](Protocol):
     """A queue that any thread can fill, and that one thread or greenlet of the application reads at a time.
 
     It remains usable if a signal handler raises during a call, although the item of an interrupted `get` may be lost.

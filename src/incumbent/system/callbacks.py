@@ -6,11 +6,9 @@ A function's type doesn't show this: a lambda can return a coroutine, and so can
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from types import CoroutineType, GeneratorType, NoneType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from incumbent.errors import InvalidInput
-
-T = TypeVar("T")
 
 PLAIN: Final = frozenset((NoneType, bool, float, str, bytes, list, tuple))  # a shortcut for hot paths
 USE_DEF: Final = "use a regular function that finishes its work before it returns"
@@ -33,7 +31,7 @@ def discard(result: Any) -> None:
         result.close()
 
 
-def finished(name: str, result: T, *, is_check: bool = False, fix: str = USE_DEF) -> T:
+def finished[T](name: str, result: T, *, is_check: bool = False, fix: str = USE_DEF) -> T:
     """Return the result of the function in the argument `name`. Raises InvalidInput if it is pending."""
     if is_pending(result, is_check=is_check):
         kind = "a coroutine" if is_pending(result) else "an awaitable"
@@ -51,12 +49,12 @@ async def awaited(result: Any, *, is_check: bool = False, wait: Callable[[Any], 
     return result
 
 
-def call(name: str, function: Callable[..., T], *args: object, is_check: bool = False) -> T:
+def call[T](name: str, function: Callable[..., T], *args: object, is_check: bool = False) -> T:
     """Call a function where nothing can be awaited. Raises InvalidInput if its result is pending."""
     return finished(name, function(*args), is_check=is_check)
 
 
-async def call_async(
+async def call_async[T](
     name: str, function: Callable[..., Awaitable[T]], *args: Any, is_check: bool = False
 ) -> T:
     """Call and await a function. Raises InvalidInput for a regular one, because it blocks the event loop."""

@@ -6,12 +6,10 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-def run_interruptibly(main: Coroutine[Any, Any, T]) -> T:
+def run_interruptibly[T](main: Coroutine[Any, Any, T]) -> T:
     """Like `asyncio.run`, which cancels from inside its signal handler.
 
     That can happen between a `done()` check and `set_result()`, even in `asyncio.Event.set`, and the

@@ -21,13 +21,12 @@ from contextlib import suppress
 from functools import cache, partial
 from importlib import import_module
 from importlib.util import find_spec, module_from_spec
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     import selectors
     import subprocess
 
-T = TypeVar("T")
 
 WAIT_S_MAX: Final = 3600.0
 """A greenlet always waits with a timer. Without one, gevent would report a deadlock, as it doesn't see our threads."""
@@ -217,7 +216,7 @@ def _hub_link() -> _HubLink:
     return link
 
 
-class GreenletInbox(Generic[T]):
+class GreenletInbox[T]:
     """A queue that real threads fill, and whose reader lets the other greenlets run."""
 
     def __init__(self) -> None:

@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final
 
 from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.system import native
@@ -21,8 +21,7 @@ from incumbent.system.fork import call_in_child
 from incumbent.system.tasks import require_asyncio
 from incumbent.system.timers import Timers
 
-T = TypeVar("T")
-Work: TypeAlias = Coroutine[Any, Any, T] | Callable[[], Coroutine[Any, Any, T]]
+type Work[T] = Coroutine[Any, Any, T] | Callable[[], Coroutine[Any, Any, T]]
 """A function is better where a signal may interrupt the caller, because a coroutine warns if it never runs."""
 LOOK_S: Final = 0.5
 """How often to check whether a block can still be left, and how often a waiting thread runs Python code."""
@@ -62,7 +61,7 @@ class Portal:
         """Whether this is a forked child, in which the thread doesn't exist. A fork from C runs no hooks."""
         return self._pid != os.getpid()
 
-    def call(self, work: Work[T]) -> T:
+    def call[T](self, work: Work[T]) -> T:
         """Run a coroutine on the event loop, and return its result. Raises EngineUnavailable if the portal is closed."""
         job = Job(self, work)
         try:
@@ -73,7 +72,7 @@ class Portal:
             raise
         return job.result()
 
-    async def call_async(self, work: Coroutine[Any, Any, T]) -> T:
+    async def call_async[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Like `call`, from any asyncio event loop."""
         if self.thread.is_current:
             return await work
@@ -87,7 +86,7 @@ class Portal:
             raise
         return job.result()
 
-    def each(self, items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+    def each[T](self, items: AsyncGenerator[T]) -> Generator[T]:
         """Yield the items of an async generator, each awaited by this thread."""
         try:
             while (item := self.call(_next(items))) is not None:
@@ -97,7 +96,7 @@ class Portal:
             with suppress(EngineUnavailable, Unsupported):
                 self.call(_close(items))
 
-    async def each_async(self, items: AsyncGenerator[T, None]) -> AsyncGenerator[T, None]:
+    async def each_async[T](self, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
         """Like `each`, from any asyncio event loop."""
         try:
             while (item := await self.call_async(_next(items))) is not None:
@@ -106,7 +105,7 @@ class Portal:
             with suppress(Unsupported):
                 self.begin(_close(items))
 
-    def begin(self, work: Coroutine[Any, Any, T]) -> Job[T]:
+    def begin[T](self, work: Coroutine[Any, Any, T]) -> Job[T]:
         job = Job(self, work)
         job.start()
         return job
@@ -147,19 +146,19 @@ class Portal:
                 job.finish()
 
 
-async def _next(items: AsyncGenerator[T, None]) -> tuple[T] | None:
+async def _next[T](items: AsyncGenerator[T]) -> tuple[T] | None:
     try:
         return (await anext(items),)
     except StopAsyncIteration:
         return None
 
 
-async def _close(items: AsyncGenerator[Any, None]) -> None:
+async def _close(items: AsyncGenerator[Any]) -> None:
     if not items.ag_running:  # type: ignore[attr-defined]  # otherwise a cancellation is ending it
         await items.aclose()
 
 
-class Job(Generic[T]):
+class Job[T]:
     """One coroutine on a portal's event loop, for which the application's threads and tasks can wait."""
 
     def __init__(self, portal: Portal, work: Work[T]) -> None:

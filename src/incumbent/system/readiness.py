@@ -13,11 +13,9 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from incumbent.system.unmocked import daemon_thread
-
-T = TypeVar("T")
 
 SOCKETS_MAX: Final = 500
 """Python's select() takes 512 sockets on Windows."""
@@ -52,7 +50,7 @@ def remove_writer(fd: int) -> None:
         _selector().remove(fd, writing=True)
 
 
-async def on_selector_loop(work: Coroutine[Any, Any, T]) -> T:
+async def on_selector_loop[T](work: Coroutine[Any, Any, T]) -> T:
     """Await a library's coroutine that needs `add_reader`. If the running loop lacks it, another loop runs `work`."""
     if sys.platform == "win32" and isinstance(asyncio.get_running_loop(), asyncio.ProactorEventLoop):
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, _selector_loop()))

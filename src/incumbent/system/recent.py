@@ -1,13 +1,9 @@
 """A dictionary of bounded size. PURE."""
 
 from collections import OrderedDict
-from typing import TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-class Recent(OrderedDict[K, V]):
+class Recent[K, V](OrderedDict[K, V]):
     """Keeps the `limit` keys that were assigned most recently. Reading a key doesn't refresh it."""
 
     def __init__(self, limit: int) -> None:

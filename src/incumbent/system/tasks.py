@@ -4,14 +4,10 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Coroutine, Sequence
 from contextvars import Context, copy_context
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from incumbent.errors import Unsupported
 from incumbent.system.unmocked import sleep
-
-T = TypeVar("T")
-U = TypeVar("U")
-V = TypeVar("V")
 
 
 def current_task() -> asyncio.Task[Any] | None:
@@ -29,7 +25,7 @@ def require_asyncio() -> None:
         )
 
 
-def start_task(
+def start_task[T](
     work: Coroutine[Any, Any, T], *, name: str | None = None, context: Context | None = None
 ) -> asyncio.Task[T]:
     """Like `asyncio.create_task`, but `work` never begins before the caller has yielded to the event loop.
@@ -49,11 +45,13 @@ def start_task(
 
 
 @overload
-async def gather(first: Awaitable[T], second: Awaitable[U], /) -> tuple[T, U]: ...
+async def gather[T, U](first: Awaitable[T], second: Awaitable[U], /) -> tuple[T, U]: ...
 @overload
-async def gather(first: Awaitable[T], second: Awaitable[U], third: Awaitable[V], /) -> tuple[T, U, V]: ...
+async def gather[T, U, V](
+    first: Awaitable[T], second: Awaitable[U], third: Awaitable[V], /
+) -> tuple[T, U, V]: ...
 @overload
-async def gather(*works: Awaitable[T]) -> list[T]: ...
+async def gather[T](*works: Awaitable[T]) -> list[T]: ...
 async def gather(*works: Awaitable[Any]) -> Sequence[Any]:
     """Like `asyncio.gather`, which drops its caller's cancellation if one of the tasks fails at the same moment.
 
@@ -78,6 +76,6 @@ def background_context() -> Context:
     return context
 
 
-async def _after_yielding(work: Coroutine[Any, Any, T]) -> T:
+async def _after_yielding[T](work: Coroutine[Any, Any, T]) -> T:
     await sleep(0)
     return await work

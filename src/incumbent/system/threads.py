@@ -11,13 +11,11 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from incumbent.system import native
 from incumbent.system.background_thread import BackgroundThread
 
-P = ParamSpec("P")
-T = TypeVar("T")
 Call = tuple[Future[Any], Callable[[], Any]]
 END: Final = None
 
@@ -38,7 +36,7 @@ class DaemonExecutor(Executor):
         self._busy = 0  # calls that were submitted and have not ended
         self._closed = False
 
-    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Raises RuntimeError after `shutdown`."""
         if os.getpid() != self._pid:
             self._begin()  # a forked child: the threads, and the one that held the lock, stayed in the parent
@@ -93,7 +91,7 @@ class DaemonExecutor(Executor):
                 self._busy -= 1
 
 
-async def in_thread(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+async def in_thread[**P, T](fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Like `asyncio.to_thread`, but works after the main thread has ended too."""
     executor = DaemonExecutor(1, f"incumbent-{fn.__name__}")
     try:
@@ -102,7 +100,7 @@ async def in_thread(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) ->
         executor.shutdown(wait=False)
 
 
-def on_loop(loop: asyncio.AbstractEventLoop, fn: Callable[[], T], timeout_s: float) -> T:
+def on_loop[T](loop: asyncio.AbstractEventLoop, fn: Callable[[], T], timeout_s: float) -> T:
     """Call `fn` on an event loop from another thread. Raises TimeoutError.
 
     This waits for one turn of the loop. `run_coroutine_threadsafe` waits for three, which adds up on a busy loop.

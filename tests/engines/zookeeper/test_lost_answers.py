@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import asynccontextmanager
 from functools import partial
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -22,7 +22,6 @@ from tests.engines.zookeeper.service import ZooKeeperService, service
 
 pytestmark = pytest.mark.slow
 
-T = TypeVar("T")
 TTL_S = 30.0
 PING = 11
 
@@ -50,7 +49,7 @@ async def bench(zookeeper: ZooKeeperService) -> AsyncIterator[tuple[Proxy, ZooKe
             await other.close()
 
 
-async def retried(call: Callable[[], Awaitable[T]]) -> T:
+async def retried[T](call: Callable[[], Awaitable[T]]) -> T:
     """As `leadership` calls an engine: the same again, for as long as nobody knows."""
     return await until_answered(call, Random(0))
 

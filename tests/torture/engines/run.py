@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from incumbent.check.history import parse
 from incumbent.check.progress import progress_bound_ns
@@ -27,8 +27,6 @@ from tests.torture.engines.world import World
 from tests.torture.engines.worlds import SETTINGS
 from tests.torture.progress import ProgressLog
 from tests.torture.reported import ReportedHistory
-
-T = TypeVar("T")
 
 TTL_S: Final = 2.0
 AT_ONCE_MAX: Final = 3
@@ -134,7 +132,7 @@ class Run:
         else:
             await self.ask(lambda: self.world.end(kind.verb, victims))
 
-    async def ask(self, ask: Callable[[], T]) -> T:
+    async def ask[T](self, ask: Callable[[], T]) -> T:
         """One at a time, beside the loop."""
         async with self._asking:
             return await asyncio.to_thread(ask)

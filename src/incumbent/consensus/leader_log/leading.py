@@ -1,7 +1,7 @@
 """What a leader does whatever its messages look like: take requests, cut batches, measure, rank its followers. PURE."""
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.consensus.api import LogEntry, Placed, ReplicaRefusedReason, Role
 from incumbent.consensus.leader_log import membership, snapshots
@@ -10,8 +10,7 @@ from incumbent.consensus.leader_log.progress import Mode, Progress
 from incumbent.consensus.leader_log.state import VoterState
 from incumbent.ids import Index, NodeId, RequestId
 
-StateT = TypeVar("StateT", bound=VoterState)
-SendEntries = Callable[[StateT, NodeId, Progress, Index], None]
+type SendEntries[StateT: VoterState] = Callable[[StateT, NodeId, Progress, Index], None]
 """Sends a follower the next entries, at most up to the index."""
 
 ROUND_TRIPS_PER_TIMEOUT: Final = 10
@@ -120,7 +119,7 @@ def commit_up_to(state: VoterState, index: Index) -> None:
     membership.on_commit(state)
 
 
-def replicate(
+def replicate[StateT: VoterState](
     state: StateT,
     sendable: Callable[[StateT, NodeId], Index],
     send_entries: SendEntries[StateT],
@@ -155,7 +154,7 @@ def replicate(
 # --- heartbeats and reads --------------------------------------------------------------------------------------------
 
 
-def begin_read_round(state: StateT, beat: Callable[[StateT], None]) -> None:
+def begin_read_round[StateT: VoterState](state: StateT, beat: Callable[[StateT], None]) -> None:
     """Put waiting reads into a round, and answer those that a quorum has confirmed.
 
     No round begins before the leader has committed an entry of its own term. Until then its commit index may be too old: an
@@ -169,7 +168,7 @@ def begin_read_round(state: StateT, beat: Callable[[StateT], None]) -> None:
     state.out.reads.extend(state.reads.confirmed(state.membership))
 
 
-def on_heartbeat_timeout(state: StateT, beat: Callable[[StateT], None]) -> None:
+def on_heartbeat_timeout[StateT: VoterState](state: StateT, beat: Callable[[StateT], None]) -> None:
     measure_round_trips(state)
     rank_followers(state)
     if state.commit >= state.term_start:
@@ -180,7 +179,7 @@ def on_heartbeat_timeout(state: StateT, beat: Callable[[StateT], None]) -> None:
         state.probe_due = True
 
 
-def on_heartbeat_answer(
+def on_heartbeat_answer[StateT: VoterState](
     state: StateT, sender: NodeId, number: int, sent_ns: int, priority: int, send_entries: SendEntries[StateT]
 ) -> None:
     """`number`: of the read round that the heartbeat carried."""
@@ -199,7 +198,7 @@ def on_heartbeat_answer(
         _ask_where_it_stands(state, sender, progress, send_entries)
 
 
-def _ask_where_it_stands(
+def _ask_where_it_stands[StateT: VoterState](
     state: StateT, peer: NodeId, progress: Progress, send_entries: SendEntries[StateT]
 ) -> None:
     """The follower answers heartbeats, but not the last entries. Ask where its log ends instead of sending them again: that would

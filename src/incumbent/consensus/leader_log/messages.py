@@ -1,13 +1,12 @@
 """What voters of every protocol say alike: parts of a snapshot, the request to take over, and memberships in the log. PURE."""
 
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
 from incumbent.consensus.api import LogEntry, Membership
 from incumbent.ids import Index, NodeId, Term
 
-T = TypeVar("T")
 NUMBER_MAX: Final = 2**63 - 1
 WireNumber = Annotated[int, msgspec.Meta(ge=0, le=NUMBER_MAX)]
 WireTerm = Annotated[Term, msgspec.Meta(ge=0, le=NUMBER_MAX)]
@@ -61,7 +60,7 @@ def encode_struct(struct: msgspec.Struct) -> bytes:
     return _encoder.encode(struct)
 
 
-def decode_with(decoder: msgspec.msgpack.Decoder[T], data: bytes) -> T:
+def decode_with[T](decoder: msgspec.msgpack.Decoder[T], data: bytes) -> T:
     # msgspec raises this for text that is not UTF-8
     try:
         return decoder.decode(data)

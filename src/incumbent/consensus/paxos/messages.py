@@ -4,8 +4,6 @@ Names follow Lamport ("Paxos Made Simple"): a proposer sends Prepare and Accept,
 snapshot and the request to take over travel as in Raft.
 """
 
-from typing import TypeAlias
-
 import msgspec
 
 from incumbent.consensus.api import LogEntry
@@ -100,7 +98,7 @@ class AliveReply(msgspec.Struct, frozen=True, array_like=True, tag="hr"):
     chosen: WireIndex  # the voter has on disk that every slot up to here is chosen
 
 
-PaxosMessage: TypeAlias = (
+PaxosMessage = (
     Ask
     | AskReply
     | Prepare

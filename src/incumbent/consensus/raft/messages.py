@@ -4,8 +4,6 @@ Names and fields follow the paper (Ongaro and Ousterhout, "In Search of an Under
 version, figure 2). Pre-vote is in section 9.6 of Ongaro's dissertation, read rounds in section 6.4.
 """
 
-from typing import TypeAlias
-
 import msgspec
 
 from incumbent.consensus.api import LogEntry
@@ -93,7 +91,7 @@ class HeartbeatReply(msgspec.Struct, frozen=True, array_like=True, tag="hr"):
     priority: WireNumber = 0
 
 
-RaftMessage: TypeAlias = (
+RaftMessage = (
     PreVote
     | PreVoteReply
     | Vote

@@ -5,8 +5,6 @@ one ordered connection there may be lost, doubled or reordered here. So each fol
 The leader repeats it in each message, and a follower ignores what was sent to its process before a restart.
 """
 
-from typing import TypeAlias
-
 import msgspec
 
 from incumbent.consensus.api import LogEntry
@@ -139,9 +137,9 @@ class PingAnswer(msgspec.Struct, frozen=True, array_like=True, tag="po"):
     priority: WireNumber
 
 
-OfALeader: TypeAlias = NewLeader | Propose | Commit | LeaderPing
-OfAFollower: TypeAlias = Ack | Mismatch | PingAnswer
-ZabMessage: TypeAlias = (
+OfALeader = NewLeader | Propose | Commit | LeaderPing
+OfAFollower = Ack | Mismatch | PingAnswer
+ZabMessage = (
     Notification
     | CEpoch
     | NewEpoch

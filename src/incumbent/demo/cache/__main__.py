@@ -50,7 +50,7 @@ class CacheRun:
         await self.nodes.start(name, self._url, name, self.nodes.addresses[name], *files)
 
     @asynccontextmanager
-    async def running(self, rng: Random) -> AsyncGenerator[None, None]:
+    async def running(self, rng: Random) -> AsyncGenerator[None]:
         SlowStore(self._directory / "store").close()
         self._tasks.append(asyncio.create_task(self._follow()))
         try:

@@ -27,7 +27,7 @@ class Consumer:
         self._client = client
         self.offsets = dict.fromkeys(partitions_of(topic), 0) | dict(offsets or {})
 
-    async def messages(self) -> AsyncGenerator[TopicMessage, None]:
+    async def messages(self) -> AsyncGenerator[TopicMessage]:
         """Without end. An offset counts as read when the next message is taken.
 
         Raises InvalidInput if an offset is beyond the end of its partition, as it can be after a restore.

@@ -285,7 +285,7 @@ class ClusterEngine:
 
     # --- all groups -----------------------------------------------------------------------------------------------
 
-    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup]]:
         return listing.list_groups(self._read_keys, prefix)
 
     async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
@@ -305,7 +305,7 @@ class ClusterEngine:
             raise unknown
         return True
 
-    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None]:
         key, end = groups_range(prefix)
         after = (await self._read(Range(INCARNATION_KEY))).revision
         yield None

@@ -44,12 +44,12 @@ class KeyListingLink(Protocol):
 
     def watch_keys(
         self, key: bytes, end: bytes, after: Revision, changed: ChangedKeys
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         """Like `watch`, and adds the keys that caused each wake-up to `changed`."""
         ...
 
 
-async def any_of(watches: Mapping[bytes, AsyncIterator[None]]) -> AsyncGenerator[list[bytes], None]:
+async def any_of(watches: Mapping[bytes, AsyncIterator[None]]) -> AsyncGenerator[list[bytes]]:
     """Yield the keys of the watches that have woken. Ends when the first one ends."""
     waiting = {start_task(_next(watch)): key for key, watch in watches.items()}
     try:

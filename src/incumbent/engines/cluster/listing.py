@@ -12,7 +12,7 @@ KEYS_PER_PAGE: Final = GROUPS_PER_PAGE_MAX
 
 async def list_groups(
     read_keys: Callable[[Range], Awaitable[Result]], prefix: str
-) -> AsyncGenerator[Sequence[StoredGroup], None]:
+) -> AsyncGenerator[Sequence[StoredGroup]]:
     """A group's keys are adjacent, so it is complete when a key of the next group appears."""
     start, end = groups_range(prefix)
     found: dict[str, list[str]] = {}

@@ -125,7 +125,7 @@ class RemoteLink:
 
     def watch_keys(
         self, key: bytes, end: bytes, after: Revision, changed: ChangedKeys
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         return self._client.watch(key, end, after, changed=changed)
 
     async def close(self) -> None:

@@ -75,7 +75,7 @@ class VoterLink:
 
     def watch_keys(
         self, key: bytes, end: bytes, after: Revision, changed: ChangedKeys
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         return self.voter.driver.watch(key, end, after, changed=changed)
 
     async def close(self) -> None:

@@ -12,7 +12,7 @@ or all at once: ``await check_engine(MyHarness())``. The suite itself does not n
 """
 
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from incumbent.engines.conformance import cells, claims, listing, members, progress, sessions, watches
 from incumbent.engines.conformance.harness import (
@@ -35,7 +35,7 @@ __all__ = [
     "run_check",
 ]
 
-Check: TypeAlias = Callable[[Lab], Awaitable[None]]
+type Check = Callable[[Lab], Awaitable[None]]
 """One check of the conformance suite."""
 
 CHECKS: Final[tuple[Check, ...]] = (

@@ -202,7 +202,7 @@ async def check_changes_of_groups_are_announced(lab: Lab) -> None:
                 await _next_name(lab, names, "a closed client")
 
 
-async def _next_name(lab: Lab, names: AsyncGenerator[str | None, None], what: str) -> str | None:
+async def _next_name(lab: Lab, names: AsyncGenerator[str | None], what: str) -> str | None:
     try:
         async with asyncio.timeout(lab.service.patience_s):
             return await anext(names)

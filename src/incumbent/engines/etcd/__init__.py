@@ -6,8 +6,6 @@ Without a prefix, or with one, elections lie where etcd's own lie: ``etcdctl ele
 Optional: a login (``etcd://user:password@…``), ``names=plain``, and TLS: ``tls=1`` or ``tls_ca``, ``tls_certificate``, ``tls_key``.
 """
 
-from typing import TypeAlias
-
 from incumbent.engines.api import Engine
 from incumbent.engines.etcd.layout import EtcdLayout
 from incumbent.engines.etcd.settings import ENDPOINTS_MAX, OPTIONS, EtcdSettings, parse
@@ -16,7 +14,7 @@ from incumbent.engines.url import EngineUrl
 
 __all__ = ["ENDPOINTS_MAX", "OPTIONS", "connect", "open_engine", "parse", "read_settings"]
 
-OpenArguments: TypeAlias = (
+type OpenArguments = (
     tuple[EtcdSettings, EtcdLayout, float] | tuple[EtcdSettings, EtcdLayout, float, PasswordFunction]
 )
 """The arguments of `EtcdEngine.open`. They are plain tuples, because pickles contain them in this form."""

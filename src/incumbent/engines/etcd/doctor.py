@@ -6,7 +6,7 @@ A faulty etcd answers some questions only, and an ordinary user may not ask all.
 import secrets
 from collections.abc import Awaitable, Iterator
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from incumbent.engines.api import TTL_MAX_S
 from incumbent.engines.etcd import parse
@@ -31,7 +31,6 @@ CLOCK: Final = (
 )
 STATUS: Final = "/v3/maintenance/status"
 GATEWAY_SINCE: Final = (3, 4)
-T = TypeVar("T")
 
 
 async def examine(url: str) -> Examination:
@@ -112,7 +111,7 @@ def _examination(
     )
 
 
-async def _told(question: Awaitable[T]) -> T | None:
+async def _told[T](question: Awaitable[T]) -> T | None:
     """The answer, or None when this etcd cannot answer now, or this user may not ask."""
     try:
         return await question

@@ -434,7 +434,7 @@ class EtcdEngine:
         async with self._turn():
             return await settle(step, self._store, self._call_timeout_s)
 
-    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup]]:
         self._check_open()
         return listing.list_groups(self._store, self._layout, prefix, self._call_timeout_s)
 
@@ -442,7 +442,7 @@ class EtcdEngine:
         async with self._turn():
             return await listing.prune_group(self._store, self._groups, group, cells, self._call_timeout_s)
 
-    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None]:
         """Needs the right to read everything below the root."""
         now = await self._read(Txn(then=(Range(self._layout.incarnation_key),)))
         yield None

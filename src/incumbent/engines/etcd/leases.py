@@ -16,7 +16,7 @@ at a time should renew a session, because another one can't tell whether a move 
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from incumbent.engines.etcd.layout import EtcdLayout, moved_lease
 from incumbent.engines.etcd.reference import EtcdReference
@@ -37,7 +37,7 @@ MOVE_KEYS_MAX: Final = 64
 """Keys in one transaction. By default, etcd accepts 128 operations."""
 MOVES_MAX: Final = 4
 """The most transactions that one session's move sends at once."""
-Countdown: TypeAlias = Callable[[], float]
+type Countdown = Callable[[], float]
 """Returns the seconds that a call has left."""
 
 

@@ -17,7 +17,7 @@ KEYS_PER_PAGE: Final = GROUPS_PER_PAGE_MAX
 
 async def list_groups(
     store: EtcdStore, layout: EtcdLayout, prefix: str, timeout_s: float
-) -> AsyncGenerator[Sequence[StoredGroup], None]:
+) -> AsyncGenerator[Sequence[StoredGroup]]:
     """Reads members before cells: a group can lose its last member and keep its cells, but not the reverse."""
     of_members, of_cells = layout.members_from(prefix), layout.cells_from(prefix)
     with_members = set[str]()

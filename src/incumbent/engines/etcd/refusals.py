@@ -6,11 +6,11 @@ stream ``{"error":{…}}``. Proxies answer in HTML or plain text, and so does et
 
 import re
 from enum import Enum, auto
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 WORDS_MAX: Final = 200
 """Characters of an answer in plain text that an error shows."""

@@ -28,14 +28,14 @@ class _Subscriber:
 class SharedWatch:
     """Reads `events`, which start after the revision `after`, until they end or the last watch is closed."""
 
-    def __init__(self, events: AsyncGenerator[list[KeyEvent], None], after: int) -> None:
+    def __init__(self, events: AsyncGenerator[list[KeyEvent]], after: int) -> None:
         self.lost: str | None = None
         self._complete_after = after
         self._recent = OrderedDict[bytes, int]()
         self._subscribers: dict[bytes, set[_Subscriber]] = {}
         self.task = start_task(self._read(events), name="incumbent-etcd-shared-watch", context=Context())
 
-    async def watch(self, topics: Sequence[bytes], after: int) -> AsyncGenerator[None, None]:
+    async def watch(self, topics: Sequence[bytes], after: int) -> AsyncGenerator[None]:
         """A topic is a key, to wake for its deletion, or a prefix with a final slash, to wake for changes one level below."""
         subscriber = _Subscriber(after)
         if after < self._complete_after or any(self._recent.get(topic, 0) > after for topic in topics):
@@ -61,7 +61,7 @@ class SharedWatch:
         self._lose(why)
         self.task.cancel()
 
-    async def _read(self, events: AsyncGenerator[list[KeyEvent], None]) -> None:
+    async def _read(self, events: AsyncGenerator[list[KeyEvent]]) -> None:
         try:
             async with aclosing(events):
                 async for batch in events:

@@ -83,9 +83,9 @@ class EtcdWatches:
 
     async def changes(
         self, ranges: Sequence[Range], after: Revision, *, is_queue: bool = False
-    ) -> AsyncGenerator[list[bytes], None]:
+    ) -> AsyncGenerator[list[bytes]]:
         """Like `watch`, with the keys that have changed. The shared stream doesn't report them."""
-        wakes: AsyncGenerator[list[KeyEvent] | None, None]
+        wakes: AsyncGenerator[list[KeyEvent] | None]
         if self._may_share and self._stream_count >= OWN_STREAMS_MAX and not self._gateway.closed:
             wakes = self._shared_watch(after).watch([wanted.key for wanted in ranges], after)
         else:
@@ -105,7 +105,7 @@ class EtcdWatches:
             self._shared.task.add_done_callback(self._sharing.discard)
         return self._shared
 
-    async def _all_events(self, after: Revision) -> AsyncGenerator[list[KeyEvent], None]:
+    async def _all_events(self, after: Revision) -> AsyncGenerator[list[KeyEvent]]:
         try:
             async with aclosing(self.events([self._everything], after)) as batches:
                 async for batch in batches:
@@ -117,7 +117,7 @@ class EtcdWatches:
 
     async def events(
         self, ranges: Sequence[Range], after: Revision, *, is_queue: bool = False
-    ) -> AsyncGenerator[list[KeyEvent], None]:
+    ) -> AsyncGenerator[list[KeyEvent]]:
         """The changes after a revision, over a stream of their own. They can include ANY_KEY. Raises WatchLost."""
         pulses_max = SILENT_PULSES_WIDE_MAX if self._everything in ranges else SILENT_PULSES_MAX
         while True:
@@ -134,7 +134,7 @@ class EtcdWatches:
             after = Revision(self._gateway.history.revision)
             yield [KeyEvent(ANY_KEY, after, deleted=False)]
 
-    async def _read_stream(self, stream: _Stream, body: bytes) -> AsyncGenerator[list[KeyEvent], None]:
+    async def _read_stream(self, stream: _Stream, body: bytes) -> AsyncGenerator[list[KeyEvent]]:
         if self._gateway.closed:
             raise WatchLost("this engine is closed")
         if self._stream_count >= STREAMS_MAX:

@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 from weakref import WeakValueDictionary
 
 from incumbent.engines.call_queue import CallQueue
@@ -16,7 +16,6 @@ from incumbent.system.fork import OwningProcess
 from incumbent.system.tasks import start_task
 from incumbent.system.unmocked import sleep
 
-T = TypeVar("T")
 CONFLICT_PAUSE_S_MIN: Final = 0.002
 CONFLICT_PAUSE_S_MAX: Final = 0.25
 UNKNOWN_PAUSE_S: Final = 0.05
@@ -61,7 +60,7 @@ class Calls:
         """Wait until nothing runs in the background."""
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    async def finish(
+    async def finish[T](
         self, act: Callable[[Leases], Awaitable[T]], *, one_at_a_time: str = "", urgent: bool = False
     ) -> T:
         """Run `act` to its end, also when the caller is cancelled, so that the answer to a request that was sent is still read."""
@@ -83,7 +82,7 @@ class Calls:
                 raise OutcomeUnknown("this client was closed while it was waiting for a response") from None
             raise
 
-    async def ask(self, act: Callable[[Leases], Awaitable[T]], *, urgent: bool = False) -> T:
+    async def ask[T](self, act: Callable[[Leases], Awaitable[T]], *, urgent: bool = False) -> T:
         """Repeat `act` after a conflict and after a lost answer. It must be harmless when done twice."""
         self.check()
         if urgent:
@@ -92,7 +91,7 @@ class Calls:
             self.check()
             return await self._repeat(act)
 
-    async def _repeat(self, act: Callable[[Leases], Awaitable[T]]) -> T:
+    async def _repeat[T](self, act: Callable[[Leases], Awaitable[T]]) -> T:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self._timeout_s
         leases = self._server.until(deadline_s)
@@ -124,7 +123,7 @@ class Calls:
                 raise unknown or EngineUnavailable("other clients changed the same Lease during each attempt")
             await sleep(wait_s)
 
-    def spawn(self, act: Callable[[], Awaitable[T]]) -> asyncio.Task[T]:
+    def spawn[T](self, act: Callable[[], Awaitable[T]]) -> asyncio.Task[T]:
         """Run `act` in the background, until it is done or this is closed."""
 
         async def run() -> T:

@@ -45,7 +45,7 @@ PAUSE_AFTER_FAILURE_S: Final = 60.0
 logger = get_logger(__name__)
 
 
-async def list_groups(calls: Calls, prefix: str) -> AsyncGenerator[Sequence[StoredGroup], None]:
+async def list_groups(calls: Calls, prefix: str) -> AsyncGenerator[Sequence[StoredGroup]]:
     """Groups that only have members come last, when it is certain that they have no election's Lease."""
     listed, joined = set[str](), set[str]()
     cursor, restarts = "", 0

@@ -184,7 +184,7 @@ class ApiServer:
         except WatchRefused as refused:
             raise refused.error from None
 
-    async def _watched(self, query: Mapping[str, str], silence_s_max: float) -> AsyncGenerator[bytes, None]:
+    async def _watched(self, query: Mapping[str, str], silence_s_max: float) -> AsyncGenerator[bytes]:
         """Yields an empty line when the API server has accepted the watch, and then the watch's lines."""
         credential = await self._renew_access(silence_s_max)
         target = self.path(query={"watch": "1", **query})

@@ -521,13 +521,13 @@ class KubernetesEngine(HasOverdueMarks[str]):
 
     # --- all groups -----------------------------------------------------------------------------------------------
 
-    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup]]:
         return list_groups(self._calls, prefix)
 
     async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
         return await self._calls.finish(Pruning(self._claims.groups, self._observed, group, cells).act)
 
-    def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+    def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None]:
         return self._informer.watch_groups(prefix)
 
     # --- cells ----------------------------------------------------------------------------------------------------

@@ -149,7 +149,7 @@ class Informer:
             await asyncio.gather(task, return_exceptions=True)
         self._wake_all()
 
-    async def watch(self, keys: Iterable[str], after: int) -> AsyncGenerator[None, None]:
+    async def watch(self, keys: Iterable[str], after: int) -> AsyncGenerator[None]:
         """Wakes for changes after that revision to Leases with one of these keys. Raises WatchLost."""
         wanted, seen, lost = set(keys), after, self._lost
         watch = _KeyWatch(max(self._floor, *(self._changed.get(key, 0) for key in wanted)))
@@ -170,7 +170,7 @@ class Informer:
                 if not self._watches[key]:
                     del self._watches[key]
 
-    async def watch_groups(self, prefix: str) -> AsyncGenerator[str | None, None]:
+    async def watch_groups(self, prefix: str) -> AsyncGenerator[str | None]:
         """See `AnnouncingEngine`."""
         key, names, lost = object(), set[str | None]([None]), self._lost
         self._readers[key] = (prefix, names)

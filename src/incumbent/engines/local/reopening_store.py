@@ -4,7 +4,7 @@ import os
 import sqlite3
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.engines.local.boot import Boot
 from incumbent.engines.local.directory import (
@@ -34,7 +34,6 @@ from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
-T = TypeVar("T")
 OPENINGS_MAX: Final = 5
 """How often one call opens the directory again if it is deleted each time."""
 
@@ -71,12 +70,12 @@ class ReopeningStore:
         self.opened: tuple[int, Inode] | None = None
         close_at_forks(self)
 
-    def run(self, act: Callable[[LocalStore], T]) -> T:
+    def run[T](self, act: Callable[[LocalStore], T]) -> T:
         """Run `act` on the present database. If the files were deleted during `act`, its result is lost: run it again on new files."""
         with self.in_use:
             return self._run(act)
 
-    def _run(self, act: Callable[[LocalStore], T]) -> T:
+    def _run[T](self, act: Callable[[LocalStore], T]) -> T:
         for _ in range(OPENINGS_MAX):
             try:
                 store = self._ready()

@@ -13,7 +13,7 @@ from binascii import hexlify
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import repeat
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import psycopg
 from psycopg import AsyncClientCursor, AsyncConnection
@@ -29,8 +29,8 @@ from incumbent.system import readiness
 from incumbent.text import get_logger
 
 Rows = list[tuple[Any, ...]]
-Value: TypeAlias = "int | str | bytes | Sequence[int | str | bytes | None] | None"
-Row: TypeAlias = tuple[bytes | None, ...]
+type Value = int | str | bytes | Sequence[int | str | bytes | None] | None
+type Row = tuple[bytes | None, ...]
 """As text."""
 CLOSE_TIMEOUT_S: Final = 1.0
 RETIRED_S_MAX: Final = 5.0

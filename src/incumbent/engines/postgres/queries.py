@@ -3,7 +3,7 @@
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from incumbent.engines.api import Cell, CellWrite, Claimed, Entry, Member, Roster, StoredGroup
 from incumbent.engines.expiry import Sighting
@@ -41,7 +41,6 @@ from incumbent.errors import (
 )
 from incumbent.ids import TOKEN_INCARNATION_MAX, make_token
 
-T = TypeVar("T")
 COUNTER_BITS: Final = 40
 TIMELINE_MAX: Final = (1 << 16) - 1
 AHEAD_MAX: Final = 8
@@ -272,7 +271,7 @@ def remove(member: Member, *, if_skippable: bool = False) -> PostgresQuery[int |
     return PostgresQuery(operation, (member.group, member.revision), read, locks=RowLocks(left=member.group))
 
 
-def only_own(query: PostgresQuery[T], session: bytes | None) -> PostgresQuery[T]:
+def only_own[T](query: PostgresQuery[T], session: bytes | None) -> PostgresQuery[T]:
     """Restrict a claim, an update or a removal to the member of this session, if that is known."""
     if session is not None:
         query.operation, query.values = query.operation + IF_OWN, (*query.values, session)

@@ -2,14 +2,14 @@
 
 import re
 from dataclasses import dataclass, field
-from typing import Final, Literal, TypeAlias, cast, get_args
+from typing import Final, Literal, cast, get_args
 from urllib.parse import unquote
 
 from incumbent.engines.password import Password, PasswordFunction
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 
-HostParameters: TypeAlias = dict[str, str]
+type HostParameters = dict[str, str]
 """The parameters of libpq that name a server: `host`, `port`, and `hostaddr` once the name is resolved. Empty: libpq's defaults."""
 Wakeups = Literal["auto", "listen", "poll"]
 Standby = Literal["none", "asynchronous", "synchronous"]

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from incumbent.engines.postgres import queries
 from incumbent.engines.postgres.connection import CLOSE_TIMEOUT_S
@@ -20,7 +20,6 @@ from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
-T = TypeVar("T")
 SWEEP_EVERY: Final = 256
 """Leaves and ended sessions between two sweeps."""
 REMEMBERED_MAX: Final = 4096
@@ -42,7 +41,7 @@ class PostgresSweeper:
         self._events = 0
         self._running = False
 
-    async def join(self, session: bytes, group: str, request: Awaitable[T]) -> T:
+    async def join[T](self, session: bytes, group: str, request: Awaitable[T]) -> T:
         """Every join must be awaited through this method."""
         self._sessions[session] = None
         self._joining[group] = self._joining.get(group, 0) + 1

@@ -43,7 +43,7 @@ class GroupAnnouncer:
         prefix: str,
         fingerprint: Callable[[], Awaitable[object]],
         held_locks: Callable[[], Awaitable[dict[str, int]]],
-    ) -> AsyncGenerator[str | None, None]:
+    ) -> AsyncGenerator[str | None]:
         """Polls `held_locks` for quiet changes. Without notifications it polls `fingerprint`, and can't tell which group changed."""
         losses = source.losses
         key = object()

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Seque
 from contextlib import suppress
 from functools import partial
 from operator import attrgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from incumbent.engines.api import (
     Cell,
@@ -59,7 +59,7 @@ from incumbent.ids import make_token
 from incumbent.system.fork import OwningProcess
 
 GROUPS_PER_PAGE: Final = 100
-PlaceChoice: TypeAlias = Callable[[GroupRecord], Sequence[QueuePlace]]
+type PlaceChoice = Callable[[GroupRecord], Sequence[QueuePlace]]
 EVERY_PLACE: Final[PlaceChoice] = attrgetter("places")
 
 
@@ -235,7 +235,7 @@ class RecordEngine(HasOverdueMarks[bytes]):
             self._poller.cursor(stored, places), entries, token, self.store.wait_left_s(stored.view)
         )
 
-    async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+    async def watch(self, group: str, after: object) -> AsyncGenerator[None]:
         if not isinstance(after, PollCursor) or after.group != group:
             raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
         cursor, due_s = after, None
@@ -304,7 +304,7 @@ class RecordEngine(HasOverdueMarks[bytes]):
 
     # --- all groups -----------------------------------------------------------------------------------------------
 
-    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup]]:
         await self.store.read()
         after = b""
         while page := (await self.store.raw.scan(group_prefix(prefix), after, GROUPS_PER_PAGE)).records:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from msgspec import msgpack
@@ -26,7 +26,7 @@ CACHED_BYTES_MAX: Final = 16 * 1024
 JOIN_PAUSE_S_MAX: Final = 0.5
 ATTEMPTS_PER_ARRIVAL: Final = 3
 """For each member by which the queue has grown, a join that conflicts leaves room for up to this many attempts of others."""
-GroupStep: TypeAlias = Callable[[GroupRecord], GroupRecord]
+type GroupStep = Callable[[GroupRecord], GroupRecord]
 
 
 class GroupVersion(NamedTuple):

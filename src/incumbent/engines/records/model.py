@@ -5,7 +5,7 @@ These are stored data: a change that earlier releases can't ignore needs a new F
 
 from collections.abc import Collection, Mapping, Sequence
 from hashlib import sha256
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from msgspec import DecodeError, Struct, msgpack
 from msgspec.structs import replace
@@ -31,11 +31,10 @@ WATCHED_MAX: Final = 8
 CELLS_SHARE: Final = 0.75
 """How much of a record cells may fill. The rest is kept for members, so that large cells don't stop an election."""
 
-Era: TypeAlias = tuple[int, int]
+type Era = tuple[int, int]
 """The incarnation and the epoch. A session can only lead in the era in which it was opened."""
-StoredMark: TypeAlias = tuple[str, int, int]
+type StoredMark = tuple[str, int, int]
 """Where and when a session was found overdue: see `expiry`."""
-R = TypeVar("R", bound=Struct)
 
 
 class MetaRecord(Struct, frozen=True):
@@ -229,7 +228,7 @@ def session_key(session: bytes) -> bytes:
     return SESSIONS + session[:REQUEST_BYTES].hex().encode()
 
 
-def decoded(content: bytes, kind: type[R]) -> R:
+def decoded[R: Struct](content: bytes, kind: type[R]) -> R:
     """Raises Unsupported."""
     try:
         return msgpack.decode(content, type=kind)

@@ -1,13 +1,13 @@
 """The interface that a store implements for `RecordEngine`. Internal, and may change. PURE."""
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from incumbent.engines.api import Guarantees
 
 VERSION_BYTES: Final = 8
 KEY_BYTES_MAX: Final = 255
-KnownRecords: TypeAlias = Mapping[bytes, bytes | frozenset[bytes]]
+type KnownRecords = Mapping[bytes, bytes | frozenset[bytes]]
 """By key, when the reader doesn't need a record's content: if it has this version, or contains all of these bytes."""
 
 

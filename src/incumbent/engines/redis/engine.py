@@ -320,7 +320,7 @@ class RedisEngine:
 
     # --- watching -------------------------------------------------------------------------------------------------
 
-    def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+    def watch(self, group: str, after: object) -> AsyncGenerator[None]:
         if isinstance(after, BellCursor):
             return self._wakeups.watch_bell(group, after, partial(self._count_in_front, group, after.place))
         if isinstance(after, PlaceCursor):
@@ -331,7 +331,7 @@ class RedisEngine:
         _, (count,) = await self._run(scripts.PLACE, group, *cursor, reads=True)
         return int(count)
 
-    async def _watch_group(self, group: str, after: object) -> AsyncGenerator[None, None]:
+    async def _watch_group(self, group: str, after: object) -> AsyncGenerator[None]:
         """Woken by messages. Also looks when the first member's session would end, since Redis does not announce that."""
         if not isinstance(after, int):
             raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
@@ -355,7 +355,7 @@ class RedisEngine:
                 elif losses != self._wakeups.losses:
                     raise WatchLost("the connection for notifications was lost")
 
-    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None]:
         """Has a connection of its own, so that a slow reader delays no election."""
         link = await subscribe_to_all(self._calls, self._settings)
         try:
@@ -372,7 +372,7 @@ class RedisEngine:
 
     # --- listing --------------------------------------------------------------------------------------------------
 
-    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup]]:
         pattern = re.sub(r"[\\*?\[\]]", r"\\\g<0>", prefix) + "*"
         cursor, seen = b"0", set[bytes]()  # SCAN may return a key twice
         while True:

@@ -4,7 +4,7 @@ import asyncio
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from weakref import WeakSet
 
 import msgspec
@@ -29,7 +29,7 @@ _ELSEWHERE: Final = ("MOVED", "READONLY", "MASTERDOWN", "LOADING", "NOREPLICAS")
 """Error codes of a server that does not have the data, or that may have been replaced."""
 _LOGGED_OUT: Final = ("NOAUTH", "WRONGPASS")
 """Error codes on a connection whose credentials have expired. A new one reads the password file again."""
-Argument: TypeAlias = Word | Callable[[], Word]
+type Argument = Word | Callable[[], Word]
 """A function is called at the moment when the script is sent."""
 
 

@@ -5,7 +5,7 @@ An idempotent request is sent again. After a write of cells, the cells are read 
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from incumbent.engines.api import Cell
 from incumbent.engines.transactions.cells import CellStep, StepTrace
@@ -13,7 +13,6 @@ from incumbent.errors import EngineUnavailable, NotFirst, OutcomeUnknown, Overlo
 from incumbent.kv.api import Result, Txn
 
 ATTEMPTS_MAX: Final = 8
-T = TypeVar("T")
 
 
 class TransactionStore(Protocol):
@@ -25,7 +24,7 @@ class TransactionStore(Protocol):
     async def read(self, query: Txn, *, timeout: float) -> Result: ...
 
 
-async def until_known(ask: Callable[[float], Awaitable[T]], timeout_s: float) -> tuple[T, bool]:
+async def until_known[T](ask: Callable[[float], Awaitable[T]], timeout_s: float) -> tuple[T, bool]:
     """Call `ask`, which must be idempotent, until an answer comes. It gets the seconds that are left.
 
     Also returns whether an earlier attempt may have done it. Raises OutcomeUnknown when an answer was lost and no later one came.

@@ -43,7 +43,7 @@ class Waiters:
         raise EngineUnavailable("the member is first, but its mark could not be removed")
 
     async def watch(
-        self, cursor: WaitCursor, changes: AsyncGenerator[Collection[bytes], None]
+        self, cursor: WaitCursor, changes: AsyncGenerator[Collection[bytes]]
     ) -> AsyncIterator[None]:
         """`changes` yields the cursor's keys that have changed, as far as it knows them."""
         *before, front, _ = cursor.keys

@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from incumbent.engines.api import Cell, CellWrite, Claimed
 from incumbent.engines.zookeeper import cells
@@ -34,7 +34,7 @@ from incumbent.errors import (
     VersionConflict,
 )
 
-Step: TypeAlias = tuple[Any, ...]
+type Step = tuple[Any, ...]
 
 GUARDS: Final = 2
 """Checks in front of a guarded transaction: of the member and of the incarnation."""

@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.durations import DEFAULT_TTL_S
 from incumbent.engines.api import TTL_MAX_S
@@ -19,8 +19,6 @@ from incumbent.engines.zookeeper.settings import ZooKeeperSettings, parse
 from incumbent.errors import EngineUnavailable, SessionGone, Unsupported
 from incumbent.net.address import Address
 from incumbent.system.tasks import gather
-
-T = TypeVar("T")
 
 ASK_TIMEOUT_S: Final = 3.0
 ANSWER_BYTES_MAX: Final = 65536
@@ -223,7 +221,7 @@ async def _ask(settings: ZooKeeperSettings, address: Address) -> ServerReport:
     )
 
 
-async def _run_trial(
+async def _run_trial[T](
     trial: Callable[[ZooKeeperSettings, Address], Awaitable[T]], settings: ZooKeeperSettings, address: Address
 ) -> T | None:
     """Return the trial's result, or None if every attempt failed."""

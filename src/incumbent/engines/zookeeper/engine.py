@@ -192,7 +192,7 @@ class ZooKeeperEngine:
         async with self.store.turn():
             return await step.do()
 
-    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup]]:
         return listing.list_groups(self.store, prefix)
 
     async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:

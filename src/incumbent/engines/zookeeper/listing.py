@@ -27,7 +27,7 @@ from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown, Over
 GROUPS_PER_PAGE: Final = 200
 
 
-async def list_groups(store: ZooKeeperStore, prefix: str) -> AsyncGenerator[Sequence[StoredGroup], None]:
+async def list_groups(store: ZooKeeperStore, prefix: str) -> AsyncGenerator[Sequence[StoredGroup]]:
     """ZooKeeper returns all children of a node at once, so only the details of the groups are paged."""
     paths = store.paths
     (with_cells,) = await store.fresh(children(paths.groups))

@@ -9,7 +9,7 @@ import secrets
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import TypeAlias, cast
+from typing import cast
 from weakref import WeakValueDictionary
 
 from incumbent.engines.api import Claimed, Member, Waiting
@@ -35,7 +35,7 @@ from incumbent.errors import (
 from incumbent.ids import TOKEN_NATIVE_MAX
 from incumbent.system.tasks import start_task
 
-StandResult: TypeAlias = tuple[Member, Claimed | Waiting | None]
+type StandResult = tuple[Member, Claimed | Waiting | None]
 """With None, a claim has to tell whether the member is first."""
 
 

@@ -6,7 +6,7 @@ The object is created again in each process, and each kind of call treats the fi
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial, wraps
-from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
+from typing import Any, Concatenate
 
 from incumbent.leadership.blocking.connection import Connection
 from incumbent.leadership.campaign.contest import no_answer
@@ -18,16 +18,11 @@ from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.hosts.shared_hold import SharedHold
 from incumbent.leadership.reports.leader import UNKNOWN, Unknown
 
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
-U = TypeVar("U")
-
-BeforeBlock: TypeAlias = Callable[[], Callable[[], None] | None]
-TimedBlock: TypeAlias = Callable[[R, TimedWait], AbstractAsyncContextManager[T | None]]
+type BeforeBlock = Callable[[], Callable[[], None] | None]
+type TimedBlock[R, T] = Callable[[R, TimedWait], AbstractAsyncContextManager[T | None]]
 
 
-class Remote(Generic[R]):
+class Remote[R]:
     """`make` creates the object. It is also called immediately, without connecting, so that invalid arguments raise here.
 
     See `SharedHold` for the other arguments.
@@ -70,16 +65,16 @@ class Remote(Generic[R]):
             self._made.setdefault(cluster, self._make(cluster))
         return self._made[cluster]
 
-    def call(self, method: Callable[[R], Awaitable[T]]) -> T:
+    def call[T](self, method: Callable[[R], Awaitable[T]]) -> T:
         """Call a method that raises during an outage."""
         connection = self.connection()
         return connection.portal.call(partial(self._call, connection, method))
 
-    async def call_async(self, method: Callable[[R], Awaitable[T]]) -> T:
+    async def call_async[T](self, method: Callable[[R], Awaitable[T]]) -> T:
         connection = self.connection()
         return await connection.portal.call_async(self._call(connection, method))
 
-    async def _call(self, connection: Connection, method: Callable[[R], Awaitable[T]]) -> T:
+    async def _call[T](self, connection: Connection, method: Callable[[R], Awaitable[T]]) -> T:
         return await method(self.on(await connection.attempt()))
 
     async def connected(self) -> R:
@@ -87,7 +82,7 @@ class Remote(Generic[R]):
         connection = self.connection()
         return self.on(await connection.portal.call_async(connection.wait()))
 
-    def run(self, method: Callable[[R, CallingThread], Awaitable[T]]) -> T:
+    def run[T](self, method: Callable[[R, CallingThread], Awaitable[T]]) -> T:
         """Call a method that waits during an outage, and that may run functions in this thread."""
         connection, here = self.connection(), CallingThread()
 
@@ -97,41 +92,41 @@ class Remote(Generic[R]):
         with DefaultSigterm():
             return here.run(connection.portal, there)
 
-    def read(self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
+    def read[T, U](self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
         """Call a method that returns `unknown` after `outage_s` without a response."""
         connection = self.connection()
         return connection.portal.call(self._read(connection, read, unknown))
 
-    async def read_async(self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
+    async def read_async[T, U](self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
         connection = self.connection()
         return await connection.portal.call_async(self._read(connection, read, unknown))
 
-    async def _read(self, connection: Connection, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
+    async def _read[T, U](
+        self, connection: Connection, read: Callable[[R], Awaitable[T]], unknown: U
+    ) -> T | U:
         if connection.cluster is None and await connection.wait_for(connection.outage_s, "connect") is None:
             return unknown
         return await read(self.on(await connection.wait()))
 
-    def each(self, follow: Callable[[R], AsyncGenerator[T, None]]) -> Generator[T, None, None]:
+    def each[T](self, follow: Callable[[R], AsyncGenerator[T]]) -> Generator[T]:
         """Yield from a method that waits during an outage."""
         connection = self.connection()
 
-        async def there() -> AsyncGenerator[T, None]:
+        async def there() -> AsyncGenerator[T]:
             async with aclosing(follow(self.on(await connection.wait()))) as items:
                 async for item in items:
                     yield item
 
         yield from connection.portal.each(there())
 
-    def each_or_unknown(
-        self, follow: Callable[[R], AsyncGenerator[T, None]]
-    ) -> Generator[T | Unknown, None, None]:
+    def each_or_unknown[T](self, follow: Callable[[R], AsyncGenerator[T]]) -> Generator[T | Unknown]:
         """Yield from a method that yields UNKNOWN after `outage_s` without a response."""
         connection = self.connection()
         yield from connection.portal.each(self.follow(connection, follow))
 
-    async def follow(
-        self, connection: Connection, follow: Callable[[R], AsyncGenerator[T, None]]
-    ) -> AsyncGenerator[T | Unknown, None]:
+    async def follow[T](
+        self, connection: Connection, follow: Callable[[R], AsyncGenerator[T]]
+    ) -> AsyncGenerator[T | Unknown]:
         """The same, on the portal's event loop."""
         if connection.cluster is None and await connection.wait_for(connection.outage_s, "connect") is None:
             yield UNKNOWN
@@ -139,12 +134,12 @@ class Remote(Generic[R]):
             async for item in items:
                 yield item
 
-    def hold(
+    def hold[T](
         self, request: HoldRequest, block: Callable[[R], AbstractAsyncContextManager[T]], **options: Any
     ) -> SharedHold[T]:
         """Return the context manager for a block that waits during an outage. `options` are for `SharedHold`."""
 
-        async def after_connecting(connection: Connection) -> AsyncGenerator[T, None]:
+        async def after_connecting(connection: Connection) -> AsyncGenerator[T]:
             async with block(self.on(await connection.wait())) as value:
                 yield value
 
@@ -155,12 +150,12 @@ class Remote(Generic[R]):
 
         return self._shared(request, make, **options)
 
-    def try_hold(
+    def try_hold[T](
         self, request: HoldRequest, block: TimedBlock[R, T], wait: TimedWait, **options: Any
     ) -> SharedHold[T | None]:
         """Return the context manager for a block with a timeout. Connecting uses up a part of that."""
 
-        async def after_connecting(connection: Connection) -> AsyncGenerator[T | None, None]:
+        async def after_connecting(connection: Connection) -> AsyncGenerator[T | None]:
             used_s = await _connect_in_time(connection, request.name, wait)
             if used_s is None:
                 yield None
@@ -198,7 +193,7 @@ async def _connect_in_time(connection: Connection, name: str, wait: TimedWait) -
     return used_s
 
 
-class BlockingWrapper(Generic[R]):
+class BlockingWrapper[R]:
     """The base of the blocking classes whose methods only call an async one."""
 
     def __init__(self, remote: Remote[R]) -> None:
@@ -217,7 +212,7 @@ class BlockingWrapper(Generic[R]):
         return self._remote.inner
 
 
-def called(
+def called[R, **P, T](
     method: Callable[Concatenate[R, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[BlockingWrapper[R], P], T]:
     """Make a method that waits for the result. It copies the signature and docstring, so they must be true for threads too."""

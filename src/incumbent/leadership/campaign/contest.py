@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from incumbent.errors import EngineUnavailable, IncumbentError
 from incumbent.leadership.campaign.campaign import CampaignRun
@@ -14,14 +14,13 @@ from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.term import Term
 from incumbent.system.timers import Timeout
 
-T_co = TypeVar("T_co", covariant=True)
 TAKEN_S: Final = 2.0
 """For this long after giving up, a caller reads before it joins. Only a join notifies a holder that its lock is wanted."""
 BRIEFLY_S: Final = 0.5
 """The limit for that read, and for the departure of a caller that has given up."""
 
 
-class Contest(Protocol[T_co]):
+class Contest[T](Protocol):
     """A `TermContest` for a lock or an election, or `SlotElections` for a semaphore."""
 
     context: ClientContext
@@ -33,11 +32,11 @@ class Contest(Protocol[T_co]):
         """All groups in which a dead holder can be in the way."""
         ...
 
-    def hold(self) -> AbstractAsyncContextManager[T_co]:
+    def hold(self) -> AbstractAsyncContextManager[T]:
         """Wait in the queue, without a limit."""
         ...
 
-    async def try_once(self, held: AsyncExitStack) -> T_co | None:
+    async def try_once(self, held: AsyncExitStack) -> T | None:
         """Wait for the engine, but not for a live holder. Closing `held` releases the result.
 
         Returns None if a holder or an operator is in the way. Raises EngineUnavailable after `context.outage_s`

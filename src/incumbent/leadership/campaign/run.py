@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.shutdown import StoppableRun
@@ -19,14 +19,12 @@ from incumbent.system import callbacks
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task
 
-T = TypeVar("T")
-
 STAND_AGAIN_S_MAX: Final = 2.0
 STEADY_TTLS: Final = 2
 """After a term of at least this many TTLs the pause before the next campaign is short again."""
 
 
-async def run(
+async def run[T](
     context: ClientContext,
     election: str,
     new_campaign: Callable[[], WorkCampaign],
@@ -45,7 +43,7 @@ async def run(
     return await stoppable.run(campaigns)
 
 
-async def _campaigns(
+async def _campaigns[T](
     context: ClientContext,
     new_campaign: Callable[[], WorkCampaign],
     work: AsyncWork[T],

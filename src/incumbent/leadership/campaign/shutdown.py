@@ -24,7 +24,7 @@ from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
 from types import FrameType
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import Unsupported
@@ -50,8 +50,6 @@ from incumbent.system.background_thread import BackgroundThread
 from incumbent.system.exit_code import force_exit_code
 from incumbent.system.fork import call_in_child
 from incumbent.system.portal import Portal
-
-T = TypeVar("T")
 
 CLEAN_UP_S: Final = 0.75
 """After the grace period, cancelled work gets this long to end, and then the program as long again to exit."""
@@ -188,7 +186,7 @@ class StoppableRun:
         self._waiting: asyncio.Timeout | None = None  # while it campaigns
         self._has_stopped = False
 
-    async def run(self, campaigns: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, campaigns: Coroutine[Any, Any, T]) -> T:
         """Return the result of `campaigns`, unless the process stops. Then wait until cancelled."""
         entry = weakref.ref(self)
         _runs.add(entry)
@@ -204,7 +202,7 @@ class StoppableRun:
         finally:
             _runs.discard(entry)
 
-    async def _until_stopped(self, campaigns: Coroutine[Any, Any, T]) -> T:
+    async def _until_stopped[T](self, campaigns: Coroutine[Any, Any, T]) -> T:
         """Raises Stopping."""
         waiting = asyncio.timeout(None)
         try:

@@ -19,7 +19,7 @@ This module only ends waits and reads queues, so a wrong guess costs time and ne
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import LockTaken, RetryLater
@@ -28,7 +28,6 @@ from incumbent.leadership.campaign.wait_limit import DeadWait, TimeIsUp, within
 from incumbent.system.timers import Timeout
 from incumbent.system.unmocked import sleep
 
-T = TypeVar("T")
 SOON_S: Final = 2.0
 """A caller waits for an obstacle that ends within this time, because an outage would take longer to report."""
 RECHECK_S: Final = 0.05
@@ -60,7 +59,7 @@ class TimedWait(NamedTuple):
 
 
 @asynccontextmanager
-async def enter_timed(contest: Contest[T], wait: TimedWait) -> AsyncGenerator[T | None, None]:
+async def enter_timed[T](contest: Contest[T], wait: TimedWait) -> AsyncGenerator[T | None]:
     """Hold the term or slot during the block. Raises LockTaken, RetryLater and EngineUnavailable."""
     left_s = wait.timeout_s() - wait.used_s
     async with AsyncExitStack() as held:
@@ -74,7 +73,7 @@ async def enter_timed(contest: Contest[T], wait: TimedWait) -> AsyncGenerator[T 
         yield value
 
 
-async def try_enter(
+async def try_enter[T](
     contest: Contest[T], held: AsyncExitStack, timeout_s: float, *, raise_on_outage: bool
 ) -> T | None:
     """Run both steps, and return None if it stays taken. Closing `held` releases the result."""
@@ -93,7 +92,7 @@ async def try_enter(
     return None
 
 
-async def _repeat_past_dead_holder(
+async def _repeat_past_dead_holder[T](
     contest: Contest[T], attempt: Callable[[], Awaitable[T | None]]
 ) -> T | None:
     """Retry until no dead holder is left. An attempt gives up behind that holder's waiters, but they may all time out."""
@@ -116,7 +115,7 @@ class OverallLimit:
         self._obstacle: RetryLater | None = None  # at the last check
         self._dead_wait = DeadWait()
 
-    async def run(self, attempt: Awaitable[T | None]) -> T | None:
+    async def run[T](self, attempt: Awaitable[T | None]) -> T | None:
         """Raises RetryLater if a dead holder or a promotion is in the way, and EngineUnavailable during an outage."""
         with suppress(TimeIsUp), self._dead_wait:
             value = await within(attempt, max(RECHECK_S, self._left_s), self._more_s, strict=True)

@@ -9,11 +9,10 @@ import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import Context, ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.leadership.state.dead_members import SLACK_S
 
-T = TypeVar("T")
 EXPIRIES_MAX: Final = 2
 """Consecutive expiries that one limit allows for. A semaphore may need two: in its queue and in a slot."""
 POSTPONE_S_MIN: Final = 0.01
@@ -103,7 +102,7 @@ class TimeIsUp(Exception):
     """The limit of `within` has expired. It isn't a TimeoutError, because the step itself may raise one."""
 
 
-async def within(
+async def within[T](
     step: Awaitable[T], timeout_s: float, more_s: Callable[[], float], *, strict: bool = False
 ) -> T:
     """Await `step` under a `WaitLimit`. If that expires, cancel the step and raise TimeIsUp."""

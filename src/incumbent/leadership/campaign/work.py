@@ -21,7 +21,7 @@ from contextlib import (
 )
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, NoReturn, TypeAlias, TypeVar, cast
+from typing import Any, Final, NoReturn, cast
 
 from incumbent.errors import InvalidInput, LeadershipLost
 from incumbent.leadership.campaign.shutdown import (
@@ -41,11 +41,10 @@ from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term, body_of, notice_of, was_told
 from incumbent.system import callbacks
 
-T = TypeVar("T")
-Manager: TypeAlias = AbstractContextManager[object] | AbstractAsyncContextManager[object]
-AsyncWork: TypeAlias = Callable[[Term], Awaitable[T]] | Callable[[Term], Manager] | Manager
-BlockingWork: TypeAlias = Callable[[Term], T] | Manager
-InThread: TypeAlias = Callable[[Callable[[], Any]], Awaitable[Any]]
+type Manager = AbstractContextManager[object] | AbstractAsyncContextManager[object]
+type AsyncWork[T] = Callable[[Term], Awaitable[T]] | Callable[[Term], Manager] | Manager
+type BlockingWork[T] = Callable[[Term], T] | Manager
+type InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 
 MANAGERS: Final = (AbstractContextManager, AbstractAsyncContextManager)
 NAMES_MAX: Final = 10
@@ -182,11 +181,11 @@ class LeaderWork:
         tracking = nullcontext if leftovers is None else leftovers.tracking
         stays, cancellation = self._stays or exits, CancellationWatch()
 
-        def marked(function: Callable[[], T]) -> T:
+        def marked[T](function: Callable[[], T]) -> T:
             with term.in_this_thread(), tracking():
                 return function()
 
-        async def call(function: Callable[[], T]) -> Any:
+        async def call[T](function: Callable[[], T]) -> Any:
             return function() if self._in_thread is None else await self._in_thread(partial(marked, function))
 
         def begin() -> Any:

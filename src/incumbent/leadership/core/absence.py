@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from incumbent.engines.api import Entry, Roster, SkippingEngine
 from incumbent.errors import IncumbentError
@@ -21,7 +21,7 @@ from incumbent.system.unmocked import sleep
 
 GUARDS_NOTHING: Final = b"incumbent: waits for a slot"
 """The value of a member of a semaphore's queue. Its term is only the turn to take a slot, so ending it is always safe."""
-HasFreeSlot: TypeAlias = Callable[[], Awaitable[bool]]
+type HasFreeSlot = Callable[[], Awaitable[bool]]
 
 
 @dataclass(slots=True)

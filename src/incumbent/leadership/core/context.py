@@ -4,7 +4,7 @@ import asyncio
 from asyncio import events
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from incumbent.engines.api import Engine
 from incumbent.errors import Unsupported
@@ -19,8 +19,6 @@ from incumbent.leadership.support.environment import (
 )
 from incumbent.leadership.support.turns import LaneTurn
 from incumbent.system.timers import Timers
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -38,7 +36,7 @@ class CoreContext:
         self.loop = asyncio.get_running_loop()
         self._call_timeouts = Timers(CALL_S_MAX)
 
-    def ask(self, act: Callable[[], Awaitable[T]], turn: LaneTurn | None = None) -> Coroutine[Any, Any, T]:
+    def ask[T](self, act: Callable[[], Awaitable[T]], turn: LaneTurn | None = None) -> Coroutine[Any, Any, T]:
         """Make an engine call until it is answered; see `until_answered`. Pass the turn that the call occupies."""
         self.check_loop()
         return until_answered(act, self.environment.rng, self.engine_status, turn, self._call_timeouts)

@@ -5,15 +5,12 @@ thread. All of them take one lock and read the clock inside it, so once one thre
 """
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from incumbent.leadership.core.lease import TermLease
 from incumbent.leadership.reasons import Reason, State
 from incumbent.ports import Clock
 from incumbent.system import native
 from incumbent.system.fork import call_in_child
-
-T = TypeVar("T")
 
 
 class TermState:
@@ -106,7 +103,7 @@ class TermState:
         with self._lock:
             return self._term_lease.force_ns()
 
-    def _do(self, act: Callable[[int], T]) -> T:
+    def _do[T](self, act: Callable[[int], T]) -> T:
         with self._lock:
             led = self._term_lease.leads
             answer = act(self.now_ns())

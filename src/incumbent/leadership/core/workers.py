@@ -8,9 +8,8 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
-W = TypeVar("W")
 LOOK_S: Final = 1.0
 """How often to look for a worker that has ended without `Workers.finish`."""
 
@@ -47,7 +46,7 @@ class Workers:
             with suppress(RuntimeError):  # the event loop is closed
                 wake()
 
-    def unfinished(self, kind: type[W]) -> list[W]:
+    def unfinished[W](self, kind: type[W]) -> list[W]:
         """Return the workers of this class, oldest first."""
         return [worker for worker in self._all.copy() if isinstance(worker, kind)] if self._all else []
 

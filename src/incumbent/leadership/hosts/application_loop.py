@@ -3,9 +3,7 @@
 import asyncio
 from collections.abc import Coroutine
 from contextvars import ContextVar
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 application_loop = ContextVar[asyncio.AbstractEventLoop | None]("incumbent_application_loop", default=None)
 """On a blocking cluster, the event loop of the ``async with``, `run_async` or `BackgroundCampaign.start`."""
@@ -17,7 +15,7 @@ def running_application_loop() -> asyncio.AbstractEventLoop | None:
     return loop if loop is not None and loop.is_running() else None
 
 
-async def run_on(loop: asyncio.AbstractEventLoop | None, work: Coroutine[Any, Any, T]) -> T:
+async def run_on[T](loop: asyncio.AbstractEventLoop | None, work: Coroutine[Any, Any, T]) -> T:
     """With None, it runs here. A cancellation is passed on, without waiting for that loop."""
     if loop is None:
         return await work

@@ -4,7 +4,7 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from incumbent.leadership.hosts.body import BlockFailed, error_of
 from incumbent.leadership.hosts.thread_connections import closing_connections
@@ -12,7 +12,6 @@ from incumbent.system import callbacks, native
 from incumbent.system.portal import Job, Outlasted, Portal, Work
 from incumbent.system.unmocked import daemon_thread
 
-T = TypeVar("T")
 _serving: Final = dict["CallingThread", Job[Any]]()
 
 
@@ -40,11 +39,11 @@ class CallingThread:
         self._has_left = False
         self._error: BaseException | None = None
 
-    def run(self, portal: Portal, work: Work[T]) -> T:
+    def run[T](self, portal: Portal, work: Work[T]) -> T:
         """Like `Portal.call`. An exception from one of the functions is raised here."""
         return self.run_job(Job(portal, work))
 
-    def run_job(self, job: Job[T]) -> T:
+    def run_job[T](self, job: Job[T]) -> T:
         """Like `run`, for a job that another thread may cancel. It must not have been started."""
         self._job = job
         try:
@@ -69,7 +68,7 @@ class CallingThread:
             assert self._error is not None
             raise self._error from None
 
-    def _serve(self, job: Job[T], *, is_stopping: bool) -> None:
+    def _serve[T](self, job: Job[T], *, is_stopping: bool) -> None:
         def exits() -> bool:
             return self.must_exit and not is_stopping
 
@@ -85,7 +84,7 @@ class CallingThread:
                     call.run()
                 self._calls.popleft()
 
-    async def do(self, work: Callable[[], T]) -> T:
+    async def do[T](self, work: Callable[[], T]) -> T:
         """Run `work` in the waiting thread. This only returns when it has ended, even if cancelled meanwhile."""
         assert self._job is not None
         call = _ThreadCall(self._job.portal, work, lambda: self._has_left)
@@ -115,7 +114,7 @@ async def run_until_cancelled(
     await _run_beside(here, "standby", call)
 
 
-async def in_new_thread(
+async def in_new_thread[T](
     portal: Portal, here: CallingThread, name: str, work: Callable[[], T], *, is_cancellable: bool = False
 ) -> T:
     """Run `work` on a new daemon thread. A cancellation waits for it to end, unless it `is_cancellable`."""
@@ -125,13 +124,13 @@ async def in_new_thread(
     return await _run_beside(here, name, call)
 
 
-async def _run_beside(here: CallingThread, name: str, call: _ThreadCall[T]) -> T:
+async def _run_beside[T](here: CallingThread, name: str, call: _ThreadCall[T]) -> T:
     # Under gevent this is a greenlet, which must belong to the application's thread and not to ours.
     here.thread.dispatch(daemon_thread(f"incumbent-{name}", call.run).start)
     return await call.result()
 
 
-class _ThreadCall(Generic[T]):
+class _ThreadCall[T]:
     def __init__(self, portal: Portal, work: Callable[[], T], is_abandoned: Callable[[], bool]) -> None:
         self.error: BaseException | None = None
         self._work = work

@@ -10,15 +10,13 @@ import math
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import Context
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.leadership.hosts.body import Body, body_in
 from incumbent.system.background import BackgroundThread
 from incumbent.system.clock import BoottimeClock, thread_cpu_s
 from incumbent.system.tasks import start_task
 from incumbent.system.unmocked import sleep
-
-T = TypeVar("T")
 
 INTERVAL_S: Final = 1.0
 """How long a generator holds a lock before the first collection, and the shortest time between two."""
@@ -30,7 +28,7 @@ _next_ns = -math.inf
 
 
 @asynccontextmanager
-async def collecting(manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[T, None]:
+async def collecting[T](manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[T]:
     """Enter `manager` for a generator's block."""
     async with manager as value:
         task = start_task(collect_on_demand(body_in(value)), name="incumbent-collector", context=Context())

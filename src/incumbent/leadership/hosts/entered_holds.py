@@ -5,16 +5,16 @@ A task inherits its creator's context. So a hold that is listed here doesn't nec
 
 import weakref
 from contextvars import ContextVar
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 
 class Entered(Protocol):
     def _runs(self) -> bool: ...
 
 
-Key: TypeAlias = tuple[int, str]
+type Key = tuple[int, str]
 """The `id` of a cluster, and the name of what is held."""
-References: TypeAlias = "tuple[weakref.ref[Entered], ...]"
+type References = tuple[weakref.ref[Entered], ...]
 NONE_ENTERED: Final[dict[Key, References]] = {}
 _entered: ContextVar[dict[Key, References]] = ContextVar("incumbent_holds")
 """Contexts share the dictionary, so it is replaced and never changed."""

@@ -26,7 +26,7 @@ from contextvars import Context
 from enum import Enum, auto
 from functools import partial
 from types import FrameType, TracebackType
-from typing import Any, Final, Generic, NamedTuple, Self, TypeVar, cast
+from typing import Any, Final, NamedTuple, Self, cast
 
 from incumbent.errors import Unsupported
 from incumbent.leadership.core.workers import Workers
@@ -38,10 +38,6 @@ from incumbent.leadership.hosts.entered_holds import Key, remember, running_hold
 from incumbent.leadership.hosts.frames import NO_SITE, Presence, block_site, running_calls
 from incumbent.leadership.hosts.near_misses import warn_of_unused
 from incumbent.system.tasks import current_task, require_asyncio, start_task
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class HoldRequest(NamedTuple):
@@ -71,7 +67,7 @@ class HoldUsage(Enum):
     ACQUIRE = auto()  # ``lock.acquire()``, which has no statement and lasts until ``release()``
 
 
-class Hold(Generic[T_co]):
+class Hold[T]:
     """The context manager of a lock or a semaphore. It can be entered once.
 
     It works with ``async with``. Unless its cluster is from `incumbent.connect`, it also works with ``with``.
@@ -90,7 +86,9 @@ class Hold(Generic[T_co]):
     def __init__(self, request: HoldRequest) -> None:
         self._request = request
         # Entering removes this one item. Its callback replaces `__del__`, which could swallow a signal's exception.
-        self._unused = [weakref.ref(self, partial(warn_of_unused, request.name))]
+        self._unused: list[weakref.ref[Hold[Any]]] = [
+            weakref.ref(self, partial(warn_of_unused, request.name))
+        ]
         # `_token` keeps the presence true for as long as this object exists, so its block notices when it is dropped.
         self._presence = Presence()
         self._token = self._presence.token
@@ -103,7 +101,7 @@ class Hold(Generic[T_co]):
             )
         return True
 
-    def __enter__(self) -> T_co:
+    def __enter__(self) -> T:
         raise Unsupported(
             f"{self._request.name}: a cluster from incumbent.connect() needs `async with`; "
             "for blocking code, use incumbent.blocking.connect() or incumbent.Client"
@@ -114,7 +112,7 @@ class Hold(Generic[T_co]):
     ) -> None:
         raise NotImplementedError
 
-    async def __aenter__(self) -> T_co:
+    async def __aenter__(self) -> T:
         raise NotImplementedError
 
     async def __aexit__(
@@ -215,7 +213,7 @@ class Hold(Generic[T_co]):
             workers.add(ClosingGenerator(frame, loop))
 
 
-def as_call(hold: Hold[T]) -> Hold[T]:
+def as_call[T](hold: Hold[T]) -> Hold[T]:
     """Mark the block around a call of a `locked` function."""
     hold._usage = HoldUsage.LOCKED_CALL
     return hold
@@ -227,24 +225,24 @@ def extend_to_thread(hold: Hold[Any]) -> None:
     hold._call = list(running_calls())[-1]  # the outermost
 
 
-class LoopHold(Hold[T_co]):
+class LoopHold[T](Hold[T]):
     """A block on the event loop of a cluster from `incumbent.connect`."""
 
     def __init__(
-        self, cluster: object, request: HoldRequest, manager: AbstractAsyncContextManager[T_co]
+        self, cluster: object, request: HoldRequest, manager: AbstractAsyncContextManager[T]
     ) -> None:
         super().__init__(request)
         self._key = (id(cluster), request.name)
         self._manager = manager
         self._held: _LoopAcquisition | None = None  # while its block runs
 
-    def __call__(self, function: F) -> F:
+    def __call__[F: Callable[..., Any]](self, function: F) -> F:
         """Decorate an async function, if the underlying context manager can."""
         if self._state is HoldState.NEW:
             self._unused = [weakref.ref(self)]  # without the warning, because a decorator is never entered
         return cast(F, cast(Any, self._manager)(function))
 
-    async def __aenter__(self) -> T_co:
+    async def __aenter__(self) -> T:
         self._set_entered()
         require_asyncio()
         frame, in_generator = NO_SITE if self._usage is HoldUsage.ACQUIRE else block_site()
@@ -261,7 +259,7 @@ class LoopHold(Hold[T_co]):
         self._held = held
         held.workers.add(self._new_async_block(frame, in_generator=in_generator))
         self._set_result(self._key, value, frame)
-        return cast("T_co", value)
+        return cast("T", value)
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None

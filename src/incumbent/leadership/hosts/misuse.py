@@ -4,14 +4,12 @@ import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from contextvars import Context
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.errors import InvalidInput
 from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.dropped_generators import collecting
 from incumbent.leadership.support.environment import log
-
-T = TypeVar("T")
 
 NESTED_WARNING_S: Final = 5.0
 """How long a block waits silently for a lock that the code which started it holds."""
@@ -31,7 +29,7 @@ def report_deadlock(name: str, *, may_wait: bool) -> None:
     log.warning("%s: the caller holds this already, and waits until it is cancelled; %s", name, NESTING_FIX)
 
 
-def watched(
+def watched[T](
     manager: AbstractAsyncContextManager[T], name: str, ahead: Block | None, *, in_generator: bool
 ) -> AbstractAsyncContextManager[T]:
     """Add the checks that only some blocks need: for a possible deadlock with `ahead`, and for a dropped generator."""
@@ -43,9 +41,9 @@ def watched(
 
 
 @asynccontextmanager
-async def _warning_while_behind(
+async def _warning_while_behind[T](
     ahead: Block, name: str, manager: AbstractAsyncContextManager[T]
-) -> AsyncGenerator[T, None]:
+) -> AsyncGenerator[T]:
     """Enter `manager` on the cluster's event loop, and log a warning if the block `ahead` keeps it waiting."""
 
     def warn() -> None:

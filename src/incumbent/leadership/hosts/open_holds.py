@@ -9,7 +9,7 @@ Nothing here takes a mutex, because a signal handler can raise at any line: whoe
 import os
 import weakref
 from enum import Enum, auto
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -36,7 +36,7 @@ class OpenHold(msgspec.Struct, frozen=True):
     reference: Hold[Any] | weakref.ref[Hold[Any]]
 
 
-OpenHolds: TypeAlias = dict[Presence, OpenHold]
+type OpenHolds = dict[Presence, OpenHold]
 """Oldest first. The keys aren't weak, because the garbage collector would clear them before a finalizer can release."""
 
 

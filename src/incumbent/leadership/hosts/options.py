@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput
@@ -15,7 +15,7 @@ GRACE_PARTS_MIN: Final = 4
 PROBE_PARTS: Final = 3
 """A health check is made, and has to answer, every TTL/3, unless other times are given."""
 
-Healthy: TypeAlias = Callable[[], object]
+type Healthy = Callable[[], object]
 """The type of an election's `healthy` check.
 
 A true result means healthy. A false result, None or an exception means unhealthy. An async function runs on

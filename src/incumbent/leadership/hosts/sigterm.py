@@ -12,11 +12,11 @@ import sys
 import threading
 from collections.abc import Callable
 from types import FrameType
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NoReturn
 
 from incumbent.system.fork import before_fork
 
-Handler: TypeAlias = Callable[[int, FrameType | None], object]
+type Handler = Callable[[int, FrameType | None], object]
 
 EXIT_TERMINATED: Final = 128 + signal.SIGTERM
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial, reduce
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 from incumbent.engines.api import Engine
 from incumbent.errors import EngineError
@@ -29,7 +29,7 @@ from incumbent.leadership.state.history import (
 from incumbent.leadership.support.environment import Tasks, log, until_answered
 from incumbent.system.process_state import ProcessState, state_of
 
-Alteration: TypeAlias = Callable[[tuple[Record, ...]], tuple[Record, ...]]
+type Alteration = Callable[[tuple[Record, ...]], tuple[Record, ...]]
 GATHER_S: Final = 0.02
 """The start of a lock's term is written this long after it happened, together with everything else that has happened by then."""
 LAST_WORDS_S: Final = 2 * GATHER_S

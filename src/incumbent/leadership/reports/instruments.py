@@ -1,7 +1,7 @@
 """Reports every campaign of this process to metrics and tracing, whichever cluster object it belongs to."""
 
 from collections.abc import Callable
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from incumbent.leadership.events import TermEvent
 from incumbent.leadership.reports import tracing
@@ -18,7 +18,7 @@ class CampaignReport(Protocol):
         ...
 
 
-Instrument: TypeAlias = Callable[[str, str], CampaignReport]
+type Instrument = Callable[[str, str], CampaignReport]
 """Called with the election and the candidate when a campaign begins."""
 
 INSTRUMENTS: Final = list[Instrument]()

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from incumbent.engines.api import Roster
 from incumbent.leadership.state.control import NOTHING_SAID, Control
@@ -38,7 +38,7 @@ leader.
 Both are falsy, so test with ``is UNKNOWN``.
 """
 
-Sighting: TypeAlias = Leader | Unknown | None
+Sighting = Leader | Unknown | None
 """The result of `Election.leader`: a `Leader`, None or `UNKNOWN`."""
 
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.engines.api import Engine, ListingEngine, StoredGroup
 from incumbent.engines.inputs import check_name
@@ -13,8 +13,6 @@ from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.leadership.state.history import HISTORY_CELL
 from incumbent.leadership.state.shares import share_of
 from incumbent.system.tasks import gather, start_task
-
-T = TypeVar("T")
 
 READERS_MAX: Final = 16
 """How many elections are read at the same time."""
@@ -31,7 +29,7 @@ def as_listing(engine: Engine) -> ListingEngine:
     return engine
 
 
-async def answered(request: Awaitable[T]) -> T:
+async def answered[T](request: Awaitable[T]) -> T:
     """Await a request to the engine. Raises OutcomeUnknown if it takes longer than REQUEST_S_MAX."""
     try:
         async with asyncio.timeout(REQUEST_S_MAX):
@@ -40,10 +38,10 @@ async def answered(request: Awaitable[T]) -> T:
         raise OutcomeUnknown(f"the engine did not respond within {REQUEST_S_MAX:g} s") from error
 
 
-def stored_groups(engine: Engine, prefix: str) -> aclosing[AsyncGenerator[Sequence[StoredGroup], None]]:
+def stored_groups(engine: Engine, prefix: str) -> aclosing[AsyncGenerator[Sequence[StoredGroup]]]:
     """The engine's pages of groups, for ``async with``. Raises Unsupported and InvalidInput."""
 
-    async def in_time() -> AsyncGenerator[Sequence[StoredGroup], None]:
+    async def in_time() -> AsyncGenerator[Sequence[StoredGroup]]:
         async with aclosing(as_listing(engine).list_groups(prefix and check_name("prefix", prefix))) as pages:
             while (page := await answered(anext(pages, None))) is not None:
                 yield page
@@ -51,10 +49,10 @@ def stored_groups(engine: Engine, prefix: str) -> aclosing[AsyncGenerator[Sequen
     return aclosing(in_time())
 
 
-def shown_groups(engine: Engine, prefix: str) -> aclosing[AsyncGenerator[Sequence[StoredGroup], None]]:
+def shown_groups(engine: Engine, prefix: str) -> aclosing[AsyncGenerator[Sequence[StoredGroup]]]:
     """Like `stored_groups`, but each share stands for its keys, and comes last."""
 
-    async def folded() -> AsyncGenerator[Sequence[StoredGroup], None]:
+    async def folded() -> AsyncGenerator[Sequence[StoredGroup]]:
         shares = dict[str, bool]()  # whether each has settings or checkpoints
         elections = set[str]()  # whose names only look like those of shares
         async with stored_groups(engine, prefix) as pages:
@@ -101,7 +99,7 @@ async def read_summary(
 
 async def summary_pages(
     engine: Engine, prefix: str, wall_ms: Callable[[], int]
-) -> AsyncGenerator[list[ElectionSummary], None]:
+) -> AsyncGenerator[list[ElectionSummary]]:
     """Yield the summaries of all elections whose names start with `prefix`, in pages and in no order."""
     async with shown_groups(engine, prefix) as pages:
         async for page in pages:
@@ -122,7 +120,7 @@ async def list_elections(
     return tuple(sorted(found, key=lambda summary: summary.name))
 
 
-async def for_each_group(
+async def for_each_group[T](
     groups: Sequence[StoredGroup], act: Callable[[StoredGroup], Awaitable[T]]
 ) -> list[T]:
     """Call `act` for READERS_MAX groups at a time, and leave out those that the credentials may not read."""

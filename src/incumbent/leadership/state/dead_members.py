@@ -9,13 +9,11 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import takewhile
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.engines.api import Entry
 from incumbent.leadership.support.environment import log
 from incumbent.system.unmocked import sleep
-
-T = TypeVar("T")
 
 POLL_S: Final = 0.25
 """Renewals wake no watch, so a member that may be dead is polled."""
@@ -46,7 +44,7 @@ def log_wait(group: str, expires_in: float) -> None:
     log.log(level, "%s: a member may be dead; waiting up to %.1f s for it to expire", group, expires_in)
 
 
-async def read_without_dead(
+async def read_without_dead[T](
     group: str, read: Callable[[], Awaitable[T]], members: Callable[[T], Sequence[Entry]]
 ) -> T:
     """Repeat `read` until each of the `members` of its first result appears to be alive or is gone."""

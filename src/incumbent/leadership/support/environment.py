@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from dataclasses import dataclass
 from functools import partial
 from random import Random
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from incumbent.engines.inputs import LimitExceeded
 from incumbent.engines.known_wait import is_known_wait
@@ -21,7 +21,6 @@ from incumbent.system.tasks import background_context, start_task
 from incumbent.system.timers import Timeout, Timers
 from incumbent.text import get_logger
 
-T = TypeVar("T")
 log = get_logger("incumbent.leadership")
 
 TRANSIENT: Final = (EngineUnavailable, Overloaded, OutcomeUnknown, TimeoutError)
@@ -83,7 +82,7 @@ class Environment:
     """Identifies this process in histories. None: its successors cannot tell that it died."""
 
 
-async def until_answered(
+async def until_answered[T](
     act: Callable[[], Awaitable[T]],
     rng: Random,
     engine_status: EngineStatus | None = None,
@@ -116,7 +115,7 @@ async def until_answered(
             await backoff.pause()
 
 
-async def after_known_wait(ask: Callable[[], Awaitable[T]], rng: Random, engine_status: EngineStatus) -> T:
+async def after_known_wait[T](ask: Callable[[], Awaitable[T]], rng: Random, engine_status: EngineStatus) -> T:
     """Repeat a call that precedes a term while the engine rejects it for a known time. In a term, that error is final."""
     backoff = Backoff(rng)
     with RetryReport(engine_status) as attempts:
@@ -142,7 +141,7 @@ class Tasks:
     def __init__(self) -> None:
         self._tasks: dict[asyncio.Task[Any], Callable[[], None] | None] = {}
 
-    def spawn(
+    def spawn[T](
         self,
         work: Coroutine[Any, Any, T],
         name: str,

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.errors import InvalidInput, NotOwner
 from incumbent.recipes.cache_ring.slots import SlotView, decode_slots
@@ -11,7 +11,6 @@ from incumbent.system import callbacks
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
-T = TypeVar("T")
 logger = get_logger("incumbent.recipes.key_router")
 
 PAUSE_S: Final = 0.005
@@ -63,7 +62,7 @@ class KeyRouter:
         self._strangers = set[str]()  # the addresses in use that have been logged as such
         self._suspicion: _Suspicion | None = None  # outlasts a request, whose timeout may be short
 
-    async def ask(self, key: bytes, request: Callable[[str, int], Awaitable[T]]) -> T:
+    async def ask[T](self, key: bytes, request: Callable[[str, int], Awaitable[T]]) -> T:
         """Call ``request(address, epoch)`` for the owner of `key`, and return its result.
 
         This retries for as long as there is no owner. Use `asyncio.timeout` to set a limit.

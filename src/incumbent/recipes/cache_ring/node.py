@@ -137,13 +137,13 @@ class CacheRing:
         changed.set()
 
     @asynccontextmanager
-    async def join(self) -> AsyncGenerator[None, None]:
+    async def join(self) -> AsyncGenerator[None]:
         """Take part as a node during the ``async with`` block, and act as the coordinator when elected."""
         async with self._cluster.connected(), self._joined():
             yield
 
     @asynccontextmanager
-    async def _joined(self) -> AsyncGenerator[None, None]:
+    async def _joined(self) -> AsyncGenerator[None]:
         member = LastingMember(self._context, self._group, self._value(), ttl=self._context.lease_ttl)
         self._member = member
         tasks = []
@@ -221,7 +221,7 @@ class CacheRing:
     def _here(self) -> str:
         return "" if self._member is None else self._member.id
 
-    async def views(self) -> AsyncGenerator[SlotView, None]:
+    async def views(self) -> AsyncGenerator[SlotView]:
         """Yield the current view, if there is one, and then each newer one. Clients can use this too."""
         async with self._cluster.for_reading() as cluster, aclosing(self._cell_on(cluster).values()) as views:
             async for view in views:

@@ -8,14 +8,13 @@ import shutil
 from collections.abc import Callable
 from itertools import count
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from incumbent.errors import StorageCorrupt, StorageFailed
 from incumbent.storage.files import fsync_directory, lock_file
 from incumbent.storage.identity import ASIDE_PREFIX, FILE_NAME, LOCK_NAME
 from incumbent.text import get_logger
 
-T = TypeVar("T")
 logger = get_logger("incumbent.recipes")
 
 UNFINISHED: Final = f"{ASIDE_PREFIX}unfinished"
@@ -50,7 +49,7 @@ def put_aside(directory: Path, *, keep_identity: bool = True) -> Path:
     return aside
 
 
-def open_or_put_aside(directory: Path, open_journal: Callable[[], T]) -> T:
+def open_or_put_aside[T](directory: Path, open_journal: Callable[[], T]) -> T:
     """Return ``open_journal()``. A damaged journal is set aside, and an empty one is opened. Blocking."""
     if os.path.isdir(directory / UNFINISHED):  # noqa: PTH112  - Path.is_dir raises without permission
         put_aside(directory)  # a crash interrupted the move

@@ -4,7 +4,7 @@ The cell is written by compare-and-set, and only while its writer leads the elec
 """
 
 from collections.abc import Collection, Mapping
-from typing import Final, Self, TypeAlias, TypeVar
+from typing import Final, Self
 
 import msgspec
 
@@ -15,7 +15,7 @@ REPLICAS_MAX: Final = 16
 """One leader sends every record to each of the others."""
 
 
-ProcessId: TypeAlias = str
+type ProcessId = str
 """Drawn when a replica's process starts. Its journal keeps those of the processes before."""
 
 
@@ -78,9 +78,6 @@ class InSyncSet(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return (self.in_sync.get(name) or self.eligible.get(name)) in processes
 
 
-S = TypeVar("S", bound=InSyncSet)
-
-
 def _less(processes: Mapping[str, ProcessId], name: str) -> dict[str, ProcessId]:
     return {other: process for other, process in processes.items() if other != name}
 
@@ -89,7 +86,7 @@ def encode_set(value: InSyncSet) -> bytes:
     return msgspec.json.encode(value)
 
 
-def decode_set(value: bytes, kind: type[S] = InSyncSet) -> S:  # type: ignore[assignment]
+def decode_set[S: InSyncSet](value: bytes, kind: type[S] = InSyncSet) -> S:  # type: ignore[assignment]
     """Raises InvalidInput when the cell holds something else, or comes from a later release."""
     try:
         found = msgspec.json.decode(value, type=kind)

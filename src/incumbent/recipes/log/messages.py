@@ -1,17 +1,15 @@
 """What a leader and a follower of a replicated log tell each other. PURE."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
-
-T = TypeVar("T")
 
 MESSAGE_BYTES_MAX: Final = 4 << 20
 """Of payloads in one message, unless a single one is larger."""
 
 
-def first_that_fit(items: Sequence[T], size: Callable[[Any], int] = len) -> Sequence[T]:
+def first_that_fit[T](items: Sequence[T], size: Callable[[Any], int] = len) -> Sequence[T]:
     """As many of the first items as one message takes; at least one."""
     while len(items) > 1 and sum(map(size, items)) > MESSAGE_BYTES_MAX:
         items = items[: len(items) // 2]

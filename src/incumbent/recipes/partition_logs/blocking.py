@@ -2,15 +2,13 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Self, TypeVar
+from typing import Self
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, OutcomeUnknown
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.partition_logs import client
 from incumbent.system.portal import Portal
-
-T = TypeVar("T")
 
 
 class PartitionClient:
@@ -66,7 +64,7 @@ class PartitionClient:
                 f"partition {partition} did not respond in time; the request may still be applied"
             ) from error
 
-    def _call(self, work: Callable[[], Awaitable[T]], timeout: Duration | None) -> T:
+    def _call[T](self, work: Callable[[], Awaitable[T]], timeout: Duration | None) -> T:
         portal, timeout_s = self._portal, None if timeout is None else seconds("timeout", timeout)
         if portal is None:
             raise InvalidInput("client", "is not open", "use it inside its `with` block")

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import ExitStack
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
@@ -13,10 +13,8 @@ from incumbent.recipes.standby.sequencer import StandbyOutput
 from incumbent.recipes.standby.sharded_client import ShardedClient
 from incumbent.system.portal import Portal
 
-C = TypeVar("C", StandbyClient, ShardedClient)
 
-
-class _InThread(Generic[C]):
+class _InThread[C: (StandbyClient, ShardedClient)]:
     """Runs an async client on an event loop of its own."""
 
     def __init__(self, client: C) -> None:
@@ -80,7 +78,7 @@ class BlockingStandbyClient(_InThread[StandbyClient]):
         """Like `send`, but also return the position in the output stream that follows this command."""
         return self._call(lambda: self._client.request(order), timeout)
 
-    def outputs(self, first: int = 0) -> Generator[StandbyOutput, None, None]:
+    def outputs(self, first: int = 0) -> Generator[StandbyOutput]:
         """Yield every output from number `first` on. See `StandbyClient.outputs`.
 
         Raises:
@@ -104,6 +102,6 @@ class BlockingShardedClient(_InThread[ShardedClient]):
         """Like `send`, but also return the position in the shard's outputs that follows this command."""
         return self._call(lambda: self._client.request(key, order), timeout)
 
-    def outputs(self, shard: int, first: int = 0) -> Generator[tuple[str, StandbyOutput], None, None]:
+    def outputs(self, shard: int, first: int = 0) -> Generator[tuple[str, StandbyOutput]]:
         """Yield ``(key, output)`` for each of a shard's outputs from number `first` on, exactly once."""
         return self._open_portal().each(self._client.outputs(shard, first))

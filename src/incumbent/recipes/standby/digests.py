@@ -8,7 +8,7 @@ import struct
 from array import array
 from collections.abc import Iterable
 from heapq import heappop, heappush
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -20,8 +20,6 @@ A record need not have it, and releases before 0.6.0 ignore it. Releases after 0
 _MACHINE_FIELD: Final = 3
 _SEQUENCER_FIELDS: Final = 6
 """The layout of `Sequencer.snapshot`. Every release ignores further fields."""
-
-V = TypeVar("V")
 
 
 class OutputProgress(msgspec.Struct, frozen=True, array_like=True):
@@ -98,7 +96,7 @@ def is_pickle(dump: bytes) -> bool:
     return b"\x80\x02" <= bytes(dump[:2]) <= b"\x80\x05" and dump[-1:] == b"."
 
 
-def keep_recent(values: dict[int, V], key: int, value: V) -> None:
+def keep_recent[V](values: dict[int, V], key: int, value: V) -> None:
     """Add a value, and drop the one with the lowest key if there are too many."""
     values[key] = value
     if len(values) > DIGESTS_KEPT_MAX:

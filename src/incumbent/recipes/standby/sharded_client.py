@@ -70,7 +70,7 @@ class ShardedClient:
             raise InvalidInput("order", f"is of type {type(order).__name__}", "pass bytes")
         return len(prefix), self._clients[shard]._submit(prefix + order)  # noqa: SLF001  - a hot path
 
-    async def outputs(self, shard: int, first: int = 0) -> AsyncGenerator[tuple[str, StandbyOutput], None]:
+    async def outputs(self, shard: int, first: int = 0) -> AsyncGenerator[tuple[str, StandbyOutput]]:
         """Yield ``(key, output)`` for each of a shard's outputs from number `first` on, exactly once."""
         if shard not in range(self.shards):
             raise InvalidInput("shard", f"is {shard!r}", f"pass shard_of(key), or 0 to {self.shards - 1}")

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import fields
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -16,7 +16,6 @@ from incumbent.sim.stories.arguments import Arguments, duration_ns, number, pair
 from incumbent.sim.stories.cluster import StoryCluster
 from incumbent.sim.stories.node import StoryNode, StorySetup
 
-T = TypeVar("T", ReplicaLimits, Timing)
 SECTIONS: Final = ("protocol", "learners", "witnesses", "logs", "terms", "priorities", "limits", "timing")
 
 
@@ -49,7 +48,7 @@ def _of_nodes(section: str, found: Mapping[str, list[str]], membership: Membersh
     return values
 
 
-def _with(defaults: T, values: dict[str, int]) -> T:
+def _with[T: (ReplicaLimits, Timing)](defaults: T, values: dict[str, int]) -> T:
     present = {field.name: getattr(defaults, field.name) for field in fields(defaults)}
     unknown = sorted(values.keys() - present.keys())
     if unknown:

@@ -152,7 +152,7 @@ class ClusterClient:
 
     async def watch(
         self, key: bytes, end: bytes | None, after: Revision, changed: ChangedKeys | None = None
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         """Yield after changes in a key range that are newer than `after`, as the leader or another voter applies them. Raises WatchLost, also if
         no voter is reached; Overloaded."""
         name = self._choose(None)

@@ -9,7 +9,7 @@ from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from random import Random
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from incumbent.errors import EngineUnavailable, Overloaded
 from incumbent.ids import NodeId, name_of
@@ -23,7 +23,7 @@ from incumbent.voter.transport.frames import Hello
 REDIAL_S: Final = 0.5
 """The shortest time between two attempts to open a missing connection in the background."""
 
-Dial: TypeAlias = Callable[[str, Address], Coroutine[Any, Any, VoterConnection]]
+type Dial = Callable[[str, Address], Coroutine[Any, Any, VoterConnection]]
 
 
 class VoterPool:

@@ -144,7 +144,7 @@ class VoterConnection:
 
     async def watch(
         self, key: bytes, end: bytes | None, after: Revision, changed: ChangedKeys | None = None
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         """Yield after changes in a key range that are newer than `after`, as this voter applies them. Raises WatchLost if the voter has no
         such old history, or the connection is lost; Overloaded; NotAllowed."""
         self._last_id += 1

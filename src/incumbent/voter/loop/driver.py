@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from concurrent.futures import Executor
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar, assert_never
+from typing import Any, Final, assert_never
 
 from incumbent.consensus.api import (
     Blob,
@@ -65,8 +65,6 @@ DISK_CLOSE_TIMEOUT_S: Final = 5.0
 """How long the driver waits for a disk that does not answer, when it ends."""
 
 
-Work = TypeVar("Work")
-Asked = TypeVar("Asked")
 Tell = Callable[[RequestResult], None]
 """Called once with the result of a request."""
 
@@ -258,7 +256,7 @@ class Driver:
         *,
         holds_session: bool = True,
         changed: ChangedKeys | None = None,
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         """Yield after changes in a key range that are newer than `after`, as THIS voter applies them. Several changes can cause one wake-up,
         but none is missed.
 
@@ -381,7 +379,7 @@ class Driver:
             asyncio.get_running_loop().run_in_executor(self._archive, load_state, stored)
         )
 
-    async def _meanwhile(self, work: asyncio.Future[Work]) -> Work:
+    async def _meanwhile[Work](self, work: asyncio.Future[Work]) -> Work:
         """Handle events until a thread is done, and send the messages that need not wait for it."""
         work.add_done_callback(self._on_worked)
         while not work.done():
@@ -462,7 +460,7 @@ class Driver:
 
     # arrivals
 
-    def _ask(self, step: Callable[[RequestId, Asked, int], None], asked: Asked, tell: Tell) -> None:
+    def _ask[Asked](self, step: Callable[[RequestId, Asked, int], None], asked: Asked, tell: Tell) -> None:
         if self.ended:
             raise EngineUnavailable("this voter has stopped")
         if len(self._inbox) >= INBOX_MAX:

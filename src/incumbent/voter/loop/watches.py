@@ -66,7 +66,7 @@ class Watches:
         *,
         holds_session: bool = True,
         changed: ChangedKeys | None = None,
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         """Yields once for all changes so far, and again after new ones. Half of the watches are reserved for clients with a session, because a
         waiting candidate needs one. `changed` collects the keys."""
         most = self._max if holds_session else self._max // 2
