@@ -10,7 +10,6 @@ import subprocess
 import sys
 import typing
 from collections.abc import Iterator
-from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -99,19 +98,16 @@ def test_hidden_type_is_detected() -> None:
 
 
 @pytest.mark.parametrize("module", [incumbent, recipes])
-def test_lazy_exports_match_what_type_checkers_see(module: ModuleType) -> None:
-    tree = ast.parse(inspect.getsource(module))
-    imported = {
-        alias.name: node.module
-        for node in ast.walk(tree)
-        if isinstance(node, ast.ImportFrom) and str(node.module).startswith("incumbent")
+def test_all_names_exactly_what_is_imported(module: ModuleType) -> None:
+    imported = [
+        alias.asname or alias.name
+        for node in ast.parse(inspect.getsource(module)).body
+        if isinstance(node, ast.Import | ast.ImportFrom) and "incumbent" in ast.unparse(node)
         for alias in node.names
-        if node.module != "incumbent._public" and not alias.name.startswith("_")
-    }
+    ]
     assert sorted(imported) == sorted(module.__all__)
-    for name, home in imported.items():
-        assert name in dir(module)
-        assert getattr(module, name) is getattr(import_module(str(home)), name)
+    assert set(imported) <= set(dir(module))
+    assert len(exports(module)) == len(imported)
     with pytest.raises(AttributeError, match="nonesuch"):
         _ = module.nonesuch
 
@@ -159,7 +155,7 @@ def test_blocking_recipe_matches_the_async_one_in_its_own_words(recipe: type) ->
         assert [(each.name, each.kind, each.default) for each in signature.parameters.values()] == [
             (each.name, each.kind, each.default) for each in inspect.signature(method).parameters.values()
         ]
-        assert "Async" not in signature.return_annotation
+        assert "Async" not in str(signature.return_annotation)
         if name != "__init__":
             assert [word for word in ("async ", "await ", "is cancelled") if word in own.__doc__] == []
 
@@ -345,7 +341,7 @@ def test_importing_brings_neither_a_codec_nor_an_engine_nor_asyncio() -> None:
 
 IMPORT_LINES_MAX = 1000
 TRACED_IMPORT = """
-import __future__, collections.abc, importlib.machinery, sys, typing, warnings
+import collections.abc, importlib.machinery, sys, typing, warnings
 
 before, lines = set(sys.modules), 0
 

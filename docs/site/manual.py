@@ -1,8 +1,11 @@
 """A Sphinx extension: adds the navigation and redirects, and warns about public names that have no docstring."""
 
+import ast
+import inspect
 import re
 import shutil
 import sys
+from functools import cache
 from pathlib import Path
 
 from docutils import nodes
@@ -10,11 +13,10 @@ from sphinx.application import Sphinx
 from sphinx.pycode import ModuleAnalyzer
 from sphinx.util.logging import getLogger
 
-import incumbent
 from incumbent import _public
 
 # Sphinx finds the docstrings of attributes through `__module__`, so classes must keep their real one.
-incumbent.set_public_module = _public.set_public_module = lambda *_: None
+_public.set_public_module = lambda *_: None
 
 NEED_DOCSTRING = {"class", "exception", "function", "method", "property", "data"}
 REEXPORTED = {"incumbent.testing": "incumbent.engines.conformance"}
@@ -40,13 +42,22 @@ def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
         source[0] += f"\n```{{toctree}}\n:hidden:\n{options}\n{entries}```\n"
 
 
+@cache
+def lazy_exports(module: str) -> dict[str, str]:
+    """The module that defines each name which `module` imports lazily."""
+    if module not in sys.modules:  # a class
+        return {}
+    statements = ast.parse(inspect.getsource(sys.modules[module])).body
+    imports = [each for each in statements if isinstance(each, ast.ImportFrom) and each.is_lazy]
+    return {alias.name: each.module for each in imports for alias in each.names}
+
+
 def find_docstring(
     _app: Sphinx, _kind: str, name: str, _value: object, _options: object, lines: list[str]
 ) -> None:
     """A constant or a type alias is documented where it is defined, not where it is exported."""
     module, _, short = name.rpartition(".")
-    home = getattr(sys.modules.get(module), "_HOMES", {}).get(short)
-    if source := f"{module}.{home}" if home else REEXPORTED.get(module):
+    if source := REEXPORTED.get(module) or lazy_exports(module).get(short):
         attributes = ModuleAnalyzer.for_module(source).find_attr_docs()
         lines[:] = attributes.get(("", short), lines)
 

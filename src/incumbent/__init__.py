@@ -14,7 +14,6 @@ See also `incumbent.contrib` (FastAPI, Django, Celery and APScheduler), `incumbe
 `incumbent.errors` and `incumbent.testing`.
 """
 
-import sys
 from typing import TYPE_CHECKING, Any
 
 from incumbent.errors import (
@@ -33,39 +32,37 @@ from incumbent.errors import (
     StaleToken,
     Unsupported,
 )
-
-if TYPE_CHECKING:
-    from incumbent import blocking
-    from incumbent.client import Client
-    from incumbent.durations import Duration, TimeDelta
-    from incumbent.leadership.campaign.preference import Preference
-    from incumbent.leadership.campaign.shutdown import stop_on_sigterm
-    from incumbent.leadership.connect import Cluster, connect
-    from incumbent.leadership.election import Campaign, Election
-    from incumbent.leadership.events import EventKind, Listener, TermEvent
-    from incumbent.leadership.hosts.hold import Hold
-    from incumbent.leadership.hosts.options import Healthy, WorkEnder
-    from incumbent.leadership.operations import Operations
-    from incumbent.leadership.reasons import Reason, State
-    from incumbent.leadership.reports.explanation import Statement, StatementCode
-    from incumbent.leadership.reports.leader import (
-        UNKNOWN,
-        Candidate,
-        ElectionStatus,
-        Leader,
-        Sighting,
-        Unknown,
-    )
-    from incumbent.leadership.reports.recorder import Recorder
-    from incumbent.leadership.reports.scheduled import ScheduledJob
-    from incumbent.leadership.reports.summary import ElectionKind, ElectionSummary
-    from incumbent.leadership.results import Handover, Outcome, ResultCode
-    from incumbent.leadership.state.control import Control, LeaderReply, LeaderRequest, Paused, Successor
-    from incumbent.leadership.state.history import Record
-    from incumbent.leadership.support.environment import Environment
-    from incumbent.leadership.term import Guard, Term
-    from incumbent.net.tls import TlsFiles
-    from incumbent.recipes.ticks import Tick
+lazy import incumbent.blocking as blocking  # noqa: PLR0402  - `from incumbent import` would find this name
+lazy from incumbent.client import Client
+lazy from incumbent.durations import Duration, TimeDelta
+lazy from incumbent.leadership.campaign.preference import Preference
+lazy from incumbent.leadership.campaign.shutdown import stop_on_sigterm
+lazy from incumbent.leadership.connect import Cluster, connect
+lazy from incumbent.leadership.election import Campaign, Election
+lazy from incumbent.leadership.events import EventKind, Listener, TermEvent
+lazy from incumbent.leadership.hosts.hold import Hold
+lazy from incumbent.leadership.hosts.options import Healthy, WorkEnder
+lazy from incumbent.leadership.operations import Operations
+lazy from incumbent.leadership.reasons import Reason, State
+lazy from incumbent.leadership.reports.explanation import Statement, StatementCode
+lazy from incumbent.leadership.reports.leader import (
+    UNKNOWN,
+    Candidate,
+    ElectionStatus,
+    Leader,
+    Sighting,
+    Unknown,
+)
+lazy from incumbent.leadership.reports.recorder import Recorder
+lazy from incumbent.leadership.reports.scheduled import ScheduledJob
+lazy from incumbent.leadership.reports.summary import ElectionKind, ElectionSummary
+lazy from incumbent.leadership.results import Handover, Outcome, ResultCode
+lazy from incumbent.leadership.state.control import Control, LeaderReply, LeaderRequest, Paused, Successor
+lazy from incumbent.leadership.state.history import Record
+lazy from incumbent.leadership.support.environment import Environment
+lazy from incumbent.leadership.term import Guard, Term
+lazy from incumbent.net.tls import TlsFiles
+lazy from incumbent.recipes.ticks import Tick
 
 __version__ = "0.9.0.dev0"
 
@@ -131,78 +128,10 @@ __all__ = [
     "stop_on_sigterm",
 ]
 
-# Most of these import asyncio, which a program that needs only the errors should not pay for. So each is imported on first use.
-_HOMES = {
-    "Campaign": "leadership.election",
-    "Candidate": "leadership.reports.leader",
-    "Client": "client",
-    "Cluster": "leadership.connect",
-    "Control": "leadership.state.control",
-    "Duration": "durations",
-    "Election": "leadership.election",
-    "ElectionKind": "leadership.reports.summary",
-    "ElectionStatus": "leadership.reports.leader",
-    "ElectionSummary": "leadership.reports.summary",
-    "Environment": "leadership.support.environment",
-    "EventKind": "leadership.events",
-    "Guard": "leadership.term",
-    "Handover": "leadership.results",
-    "Healthy": "leadership.hosts.options",
-    "Hold": "leadership.hosts.hold",
-    "Leader": "leadership.reports.leader",
-    "LeaderReply": "leadership.state.control",
-    "LeaderRequest": "leadership.state.control",
-    "Listener": "leadership.events",
-    "Operations": "leadership.operations",
-    "Outcome": "leadership.results",
-    "Paused": "leadership.state.control",
-    "Preference": "leadership.campaign.preference",
-    "Reason": "leadership.reasons",
-    "Record": "leadership.state.history",
-    "Recorder": "leadership.reports.recorder",
-    "ResultCode": "leadership.results",
-    "ScheduledJob": "leadership.reports.scheduled",
-    "Sighting": "leadership.reports.leader",
-    "State": "leadership.reasons",
-    "Statement": "leadership.reports.explanation",
-    "StatementCode": "leadership.reports.explanation",
-    "Successor": "leadership.state.control",
-    "Term": "leadership.term",
-    "TermEvent": "leadership.events",
-    "Tick": "recipes.ticks",
-    "TimeDelta": "durations",
-    "TlsFiles": "net.tls",
-    "UNKNOWN": "leadership.reports.leader",
-    "Unknown": "leadership.reports.leader",
-    "WorkEnder": "leadership.hosts.options",
-    "connect": "leadership.connect",
-    "stop_on_sigterm": "leadership.campaign.shutdown",
-}
-
-
-def _set_public_paths() -> None:
-    """Give every export that is loaded by now its public path, including those that a program receives and never imports."""
-    from incumbent._public import set_public_module
-
-    loaded = (getattr(sys.modules.get(f"{__name__}.{home}"), name, None) for name, home in _HOMES.items())
-    set_public_module(__name__, loaded)
-
 
 if not TYPE_CHECKING:  # type checkers would accept any misspelt name otherwise
 
     def __getattr__(name: str) -> Any:
-        if name not in _HOMES and name != "blocking":
-            is_method = name in ("Lock", "Semaphore", "Schedule", "lock", "locked")
-            hint = f"; use incumbent.Client(url).{name.lower()}(name)" if is_method else ""
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}{hint}")
-        from importlib import import_module
-
-        if name == "blocking":
-            return import_module("incumbent.blocking")
-        value = globals()[name] = getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
-        _set_public_paths()
-        return value
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
+        is_method = name in ("Lock", "Semaphore", "Schedule", "lock", "locked")
+        hint = f"; use incumbent.Client(url).{name.lower()}(name)" if is_method else ""
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}{hint}")

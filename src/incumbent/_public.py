@@ -1,9 +1,17 @@
 """Makes `help()`, `repr()` and pickles show the path from which users import a class, instead of its source file."""
 
-import inspect
-import sys
-from collections.abc import Iterable
-from typing import ForwardRef, get_type_hints
+from collections.abc import Callable, Iterable
+from types import FunctionType
+
+
+def public[T](module: str) -> Callable[[T], T]:
+    """Decorate a class or function that `module` exports lazily. It must be the outermost decorator."""
+
+    def decorate(value: T) -> T:
+        set_public_module(module, [value])
+        return value
+
+    return decorate
 
 
 def set_public_module(module: str, values: Iterable[object]) -> None:
@@ -12,29 +20,8 @@ def set_public_module(module: str, values: Iterable[object]) -> None:
     `inspect.getsource` no longer finds such a class, although it still finds each method.
     """
     for value in values:
-        if not isinstance(value, type) and not inspect.isfunction(value):
-            continue
-        home = value.__module__
-        if home == module:
-            continue
-        if isinstance(value, type):
-            try:
-                _resolve_annotations(value, home)
-            except NameError:
-                continue  # another thread is still importing `home`; the internal path works too
+        if isinstance(value, type | FunctionType):
             for member in vars(value).values():
-                if inspect.isfunction(member) and member.__module__ == home:
+                if isinstance(member, FunctionType) and member.__module__ == value.__module__:
                     member.__module__ = module
-        value.__module__ = module
-
-
-def _resolve_annotations(cls: type, home: str) -> None:
-    """Replace string annotations by types. typing, msgspec and pydantic would look their names up in `__module__`."""
-    names = vars(sys.modules[home])
-    types = inspect.get_annotations(cls, globals=names, locals={}, eval_str=True)
-    if any(isinstance(each, ForwardRef) for each in types.values()):  # a NamedTuple wraps its strings
-        types = get_type_hints(cls, names, {}, include_extras=True)
-    if types:
-        cls.__annotations__ = types
-    for name, field in vars(cls).get("__dataclass_fields__", {}).items():
-        field.type = types.get(name, field.type)
+            value.__module__ = module

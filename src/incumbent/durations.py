@@ -3,6 +3,7 @@
 import re
 from typing import Final, Protocol
 
+from incumbent._public import public
 from incumbent.errors import InvalidInput
 
 DEFAULT_TTL_S: Final = 30.0
@@ -24,6 +25,7 @@ OBJECT_FIX: Final = 'use a number of seconds, a timedelta, or a string such as "
 _TEXT: Final = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?|\.[0-9]+)\s*([a-z]*)\s*", re.ASCII | re.IGNORECASE)
 
 
+@public("incumbent")
 class TimeDelta(Protocol):
     """Any object with a `total_seconds` method, such as a `datetime.timedelta`."""
 

@@ -7,9 +7,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
 
+from incumbent._public import public
 from incumbent.leadership.reasons import Reason
 
 
+@public("incumbent")
 class EventKind(StrEnum):
     """The kind of a `TermEvent`.
 
@@ -29,6 +31,7 @@ class EventKind(StrEnum):
     """This process ended the term."""
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TermEvent:
     """An event in a term, as passed to an election's `listener`."""

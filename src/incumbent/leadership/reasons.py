@@ -3,7 +3,10 @@
 from enum import StrEnum
 from typing import Final
 
+from incumbent._public import public
 
+
+@public("incumbent")
 class State(StrEnum):
     """The state of a candidate, as returned by `Term.state`."""
 
@@ -19,6 +22,7 @@ class State(StrEnum):
     """No longer leading, but still in the queue while the work stops."""
 
 
+@public("incumbent")
 class Reason(StrEnum):
     """Why a term ended. The values are stable."""
 

@@ -3,7 +3,10 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
+from incumbent._public import public
 
+
+@public("incumbent")
 class ResultCode(StrEnum):
     """The `code` of an `Outcome` or `Handover`. The values are stable."""
 
@@ -21,6 +24,7 @@ class ResultCode(StrEnum):
     NOT_YET = "not_yet"  #: The change was not confirmed in time, but may still happen.
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
     """The result of an operation."""
@@ -35,6 +39,7 @@ class Outcome:
         return self.code in (ResultCode.DONE, ResultCode.ALREADY)
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Handover:
     """The result of `Election.handover`. Unless it is `ok`, the handover didn't transfer leadership."""

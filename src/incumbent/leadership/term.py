@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from types import TracebackType
 
+from incumbent._public import public
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Claimed
 from incumbent.errors import LeadershipLost, LeaseTooShort
@@ -15,6 +16,7 @@ from incumbent.leadership.notice import Notice
 from incumbent.leadership.reasons import Reason, State
 
 
+@public("incumbent")
 class Term:
     """One uninterrupted period of leadership. Its methods are thread-safe and do no I/O.
 
@@ -203,6 +205,7 @@ def between_runs(term: Term, undo: Callable[[], Awaitable[object]] | None = None
         raise LeadershipLost(Reason.LOOP_STALL)
 
 
+@public("incumbent")
 class Guard:
     """The context manager that `Term.guard` returns. It provides the token, and can be reused."""
 

@@ -18,6 +18,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Final
 
+from incumbent._public import public
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address
 from incumbent.net.dialing import connect_protocol
@@ -42,6 +43,7 @@ logger: Final = get_logger("incumbent")
 _in_use: Final[set[weakref.ref[Tls]]] = set()  # unlike a WeakSet, any thread can copy it
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
     """The paths of the PEM files for mutual TLS."""

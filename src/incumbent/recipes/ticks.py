@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import Final
 
 from incumbent import durations
+from incumbent._public import public
 from incumbent.durations import Duration
 from incumbent.errors import InvalidInput
 
@@ -40,6 +41,7 @@ class Missed(StrEnum):
     """Run each of them, oldest first."""
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True)
 class Tick:
     """One scheduled run, as passed to the work of a `Schedule`."""

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from incumbent._public import public
 from incumbent.durations import SECONDS_MAX
 from incumbent.errors import InvalidInput
 from incumbent.leadership.core.lease import NS_PER_S
@@ -32,6 +33,7 @@ YIELDS_MAX: Final = 3
 never leads could leave the election without a leader."""
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Preference:
     """Rules for which candidate should lead. With the defaults, no candidate is preferred.

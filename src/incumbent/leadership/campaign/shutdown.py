@@ -26,6 +26,7 @@ from queue import SimpleQueue
 from types import FrameType
 from typing import Any, Final, NoReturn
 
+from incumbent._public import public
 from incumbent.durations import Duration, seconds
 from incumbent.errors import Unsupported
 from incumbent.leadership.campaign import open_jobs
@@ -65,6 +66,7 @@ _stopped: Final = set[asyncio.Future[Any]]()
 """What the stopped runs wait for. asyncio doesn't keep their tasks alive."""
 
 
+@public("incumbent")
 def stop_on_sigterm(grace: Duration = STOP_GRACE_S) -> None:
     """Make SIGTERM stop this process's work gracefully from now on, and then exit with a code that reports the result.
 

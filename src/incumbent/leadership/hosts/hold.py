@@ -28,6 +28,7 @@ from functools import partial
 from types import FrameType, TracebackType
 from typing import Any, Final, NamedTuple, Self, cast
 
+from incumbent._public import public
 from incumbent.errors import Unsupported
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts import misuse
@@ -67,6 +68,7 @@ class HoldUsage(Enum):
     ACQUIRE = auto()  # ``lock.acquire()``, which has no statement and lasts until ``release()``
 
 
+@public("incumbent")
 class Hold[T]:
     """The context manager of a lock or a semaphore. It can be entered once.
 

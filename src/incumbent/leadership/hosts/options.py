@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, Protocol
 
+from incumbent._public import public
 from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput
 
@@ -32,6 +33,7 @@ class OnStuck(StrEnum):
     KILL = "kill"  # another process kills this one; always works
 
 
+@public("incumbent")
 class WorkEnder(Protocol):
     """An `on_stuck` handler that stops the leader's work from another process, as ``incumbent run`` does.
 

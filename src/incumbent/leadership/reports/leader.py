@@ -5,12 +5,14 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, Literal
 
+from incumbent._public import public
 from incumbent.engines.api import Roster
 from incumbent.leadership.state.control import NOTHING_SAID, Control
 from incumbent.leadership.state.history import Record, is_open
 from incumbent.leadership.state.queue import DecisionReason, QueueEntry, obstacle, queue_of
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True)
 class Leader:
     """The leader, as an observer sees it."""
@@ -22,6 +24,7 @@ class Leader:
     """The value passed to `Election.campaign` or `Election.proclaim`."""
 
 
+@public("incumbent")
 class Unknown(Enum):
     """The type of `UNKNOWN`."""
 
@@ -42,6 +45,7 @@ Sighting = Leader | Unknown | None
 """The result of `Election.leader`: a `Leader`, None or `UNKNOWN`."""
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Candidate:
     """One candidate in an election's queue."""
@@ -63,6 +67,7 @@ class Candidate:
     """The `Reason`, while its term is over but its work is still running. Nobody else can lead until that stops."""
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ElectionStatus:
     """A snapshot of an election, as returned by `Operations.present`."""

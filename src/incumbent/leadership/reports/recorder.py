@@ -11,6 +11,7 @@ import os
 from pathlib import Path
 from typing import Final
 
+from incumbent._public import public
 from incumbent.errors import InvalidInput
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.term import Term
@@ -25,6 +26,7 @@ CATCH_UP_NS_MAX: Final = 1_000_000_000
 CATCH_UP_POLL_S: Final = 0.001
 
 
+@public("incumbent")
 class Recorder:
     """Records a history for ``incumbent check``. Pass it to an election as `listener`::
 

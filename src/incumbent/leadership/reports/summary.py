@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from incumbent._public import public
 from incumbent.engines.api import Cell, Roster
 from incumbent.errors import EngineError
 from incumbent.leadership.reports.explanation import Statement, StatementCode, explain
@@ -25,6 +26,7 @@ from incumbent.leadership.state.queue import QueueEntry, queue_of
 from incumbent.leadership.state.shares import SHARE_PREFIX, is_key, is_share
 
 
+@public("incumbent")
 class ElectionKind(StrEnum):
     """What an election is used for. The values are stable."""
 
@@ -63,6 +65,7 @@ FAILURES: Final = (StatementCode.FAILED, StatementCode.FAILING, StatementCode.OV
 """The problems that an election can have while it has a leader, or needs none."""
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ElectionSummary:
     """A snapshot of one election, as returned by `Cluster.elections`."""

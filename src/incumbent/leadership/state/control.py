@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from incumbent._public import public
 from incumbent.engines.api import Cell
 from incumbent.errors import EngineError, InvalidInput
 from incumbent.leadership.state.names import host_of
@@ -21,6 +22,7 @@ DRAINED_MAX: Final = 256
 REASON_CHARS_MAX: Final = 200
 
 
+@public("incumbent")
 class Paused(msgspec.Struct, frozen=True, omit_defaults=True):
     """The details of a pause. No new term starts during a pause, but the current leader continues."""
 
@@ -32,6 +34,7 @@ class Paused(msgspec.Struct, frozen=True, omit_defaults=True):
     """When it was paused, in milliseconds since 1970 on the operator's clock."""
 
 
+@public("incumbent")
 class Successor(msgspec.Struct, frozen=True):
     """The member that was chosen to lead next. Candidates in front of it yield. It is ignored once the member
     leaves.
@@ -44,6 +47,7 @@ class Successor(msgspec.Struct, frozen=True):
     """The ID of the handover to warm up for, or an empty string after `Operations.anoint`."""
 
 
+@public("incumbent")
 class LeaderRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """An operator's request to the current leader. It is ignored once that member leaves."""
 
@@ -61,6 +65,7 @@ class LeaderRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """The reason for an eviction. An empty string means ``"evicted"``."""
 
 
+@public("incumbent")
 class LeaderReply(msgspec.Struct, frozen=True, omit_defaults=True):
     """The leader's reply to a request."""
 
@@ -70,6 +75,7 @@ class LeaderReply(msgspec.Struct, frozen=True, omit_defaults=True):
     candidate: str = ""
 
 
+@public("incumbent")
 class Control(msgspec.Struct, frozen=True, omit_defaults=True):
     """The operators' settings for an election, as returned by `Operations.control`."""
 

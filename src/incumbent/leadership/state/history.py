@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from incumbent._public import public
 from incumbent.engines.api import Cell
 from incumbent.errors import EngineError
 from incumbent.leadership.reasons import EVICTIONS, RELEASED
@@ -45,6 +46,7 @@ CLOCK_SKEW_MS: Final = 500
 """A term may appear to overlap the next by this much, because two hosts' clocks differ."""
 
 
+@public("incumbent")
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """One term in an election's history. Times are wall-clock milliseconds since 1970, for display only."""
 

@@ -7,6 +7,7 @@ from functools import partial
 from random import Random
 from typing import Any, Final, Protocol
 
+from incumbent._public import public
 from incumbent.engines.inputs import LimitExceeded
 from incumbent.engines.known_wait import is_known_wait
 from incumbent.errors import EngineUnavailable, IncarnationChanged, OutcomeUnknown, Overloaded
@@ -66,6 +67,7 @@ def tell_here(listener: Listener, event: TermEvent) -> None:
         )
 
 
+@public("incumbent")
 @dataclass(frozen=True, slots=True)
 class Environment:
     """The clock, timers and randomness that elections use. Tests can pass their own as
