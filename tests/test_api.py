@@ -362,7 +362,7 @@ def test_importing_loads_three_modules_and_runs_little_code():
     path = f"import sys; sys.path[0] = {str(Path(incumbent.__file__).parents[1])!r}"
     output = subprocess.check_output([sys.executable, "-S", "-c", path + TRACED_IMPORT], text=True)
     modules, lines = ast.literal_eval(output)
-    assert modules == ["incumbent", "incumbent.errors"]
+    assert modules == ["incumbent", "incumbent.errors", "incumbent.text"]
     assert 0 < lines <= IMPORT_LINES_MAX
 
 

@@ -34,6 +34,8 @@ They form this hierarchy::
 Errors from drivers and other libraries are translated into these. The original is in `__cause__`.
 """
 
+from incumbent.text import one_line
+
 
 class IncumbentError(Exception):
     """The base class of all incumbent's exceptions.
@@ -50,12 +52,7 @@ class IncumbentError(Exception):
         return kind.__new__, (kind, *self.args), vars(self)
 
     def __str__(self) -> str:
-        text = super().__str__()
-        if text.isprintable():
-            return text
-        from incumbent.text import one_line
-
-        return one_line(text)
+        return one_line(super().__str__())
 
 
 class InvalidInput(IncumbentError):

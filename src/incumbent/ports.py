@@ -6,11 +6,10 @@ The real implementations are in `system`, `storage` and `voter`, the simulated o
 
 from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-if TYPE_CHECKING:  # a program that only needs a clock must not load the protocol
-    from incumbent.consensus.api import Blob, DurableRecord, Envelope, Message, Saved, Snapshot
-    from incumbent.ids import Index, NodeId
+lazy from incumbent.consensus.api import Blob, DurableRecord, Envelope, Message, Saved, Snapshot
+lazy from incumbent.ids import Index, NodeId
 
 
 class Clock(Protocol):

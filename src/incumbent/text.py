@@ -4,9 +4,8 @@ Names, values and reasons come from other processes, and errors quote what serve
 a line of the log; an escape sequence would change the operator's screen.
 """
 
-import logging
 from collections.abc import Iterable
-from contextlib import suppress
+lazy import logging
 
 
 def one_line(text: str) -> str:
@@ -21,25 +20,23 @@ def join_lines(lines: Iterable[str]) -> str:
     return "\n".join(map(one_line, lines))
 
 
-class OneLineFilter(logging.Filter):
-    """Keeps each message of a logger in one line."""
-
-    def filter(self, record: logging.LogRecord) -> bool:
-        with suppress(Exception):  # the handler reports a message that cannot be made
-            message = record.getMessage()
-            if not message.isprintable():
-                record.msg, record.args = one_line(message), ()
+def _keep_in_one_line(record: logging.LogRecord) -> bool:
+    """A filter for a logger."""
+    try:
+        message = record.getMessage()
+    except Exception:  # the handler reports a message that cannot be formatted
         return True
-
-
-_FILTER = OneLineFilter()
+    if not message.isprintable():
+        record.msg = one_line(message)
+        record.args = ()
+    return True
 
 
 def get_logger(name: str) -> logging.Logger:
     """As `logging.getLogger`, for every module of this package: a filter counts for the logger that it is added to, and for no
     logger below that one."""
     logger = logging.getLogger(name)
-    logger.addFilter(_FILTER)
+    logger.addFilter(_keep_in_one_line)
     return logger
 
 

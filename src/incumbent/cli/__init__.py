@@ -12,6 +12,7 @@ from contextlib import suppress
 from importlib import import_module
 from io import TextIOWrapper
 from typing import Any, Final, TextIO
+lazy from importlib.metadata import version
 
 from incumbent.cli import (
     certificates,
@@ -166,7 +167,5 @@ class _Version(argparse.Action):
         super().__init__(option_strings, dest, nargs=0, help="print the version, and exit")
 
     def __call__(self, parser: argparse.ArgumentParser, *_: Any) -> None:
-        from importlib.metadata import version
-
         print(f"incumbent {version('incumbent')}")
         parser.exit()

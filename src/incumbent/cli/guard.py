@@ -4,9 +4,13 @@ import argparse
 import sys
 from pathlib import Path
 from typing import Final
+lazy import logging
 
 from incumbent.cli.options import CliCommand
 from incumbent.errors import InvalidInput
+lazy from incumbent.guardian.container import DIRECTORY_VARIABLE, guard_directory
+lazy from incumbent.guardian.sidecar import Sidecar, logger
+lazy from incumbent.system.interrupt import run_until_stopped
 
 
 def _guard(parser: argparse.ArgumentParser) -> None:
@@ -30,12 +34,6 @@ GUARD: Final = CliCommand(
 
 def guard(arguments: argparse.Namespace) -> int:
     """Guard until SIGINT or SIGTERM. Raises IncumbentError."""
-    import logging
-
-    from incumbent.guardian.container import DIRECTORY_VARIABLE, guard_directory
-    from incumbent.guardian.sidecar import Sidecar, logger
-    from incumbent.system.interrupt import run_until_stopped
-
     path = Path(arguments.path) if arguments.path else guard_directory()
     if path is None:
         raise InvalidInput(

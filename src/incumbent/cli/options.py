@@ -4,12 +4,10 @@ import argparse
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from incumbent.errors import InvalidInput
-
-if TYPE_CHECKING:
-    from incumbent.net.address import Address
+lazy from incumbent.net.address import Address, address_of
 
 DEFAULT_CLUSTER: Final = "incumbent"
 ENVIRONMENT_PREFIX: Final = "INCUMBENT_"
@@ -35,8 +33,6 @@ class CliCommand(NamedTuple):
 
 def parse_address(field: str, text: str) -> Address:
     """``host:port``, an IPv6 address in brackets. Raises InvalidInput."""
-    from incumbent.net.address import address_of  # `--help` imports this module, and no other layer
-
     return address_of(field, text, needs_brackets=True)
 
 

@@ -4,12 +4,10 @@ A protocol is imported when it is first used.
 """
 
 from importlib import import_module
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 from incumbent.errors import InvalidInput
-
-if TYPE_CHECKING:
-    from incumbent.consensus.api import ConsensusProtocol
+lazy from incumbent.consensus.api import ConsensusProtocol
 
 PROTOCOLS: Final = {
     "raft": "incumbent.consensus.raft.protocol",

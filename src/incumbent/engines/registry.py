@@ -15,8 +15,9 @@ from dataclasses import dataclass, fields, is_dataclass, replace
 from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 from urllib.parse import urlencode
+lazy from importlib.metadata import entry_points
 
 from incumbent.engines.api import Ender, Engine, Guarantees
 from incumbent.engines.examination import Examination
@@ -26,10 +27,7 @@ from incumbent.engines.url import EngineUrl, in_own_scheme, read_url, scheme_of,
 from incumbent.errors import EngineError, InvalidInput, Unsupported
 from incumbent.ids import TOKEN_INCARNATION_MAX, split_token
 from incumbent.system.requirements import require_bundled
-
-if TYPE_CHECKING:
-    # That module imports asyncio, so the functions below import it when they run.
-    from incumbent.engines.password import PasswordFunction
+lazy from incumbent.engines.password import FunctionUrl, PasswordFunction, replace_password
 
 ENTRY_POINT_GROUP: Final = "incumbent.engines"
 BUILT_IN: Final = {
@@ -67,7 +65,8 @@ class ResolvedUrl:
     scheme: str
     parsed: EngineUrl | None  # None: a third-party engine's own syntax
     settings: object | None = None  # None: the engine reads the text itself
-    password_function: PasswordFunction | None = None  # never called: each engine gets its own
+    # Never called: each engine gets its own.
+    password_function: "PasswordFunction | None" = None  # noqa: UP037  - would load the lazy name
 
     def __str__(self) -> str:
         return f"{self.scheme}://…" if self.parsed is None else str(self.parsed)
@@ -79,14 +78,10 @@ class ResolvedUrl:
         """This is stored data: 0.6.0 needs the settings, and APScheduler's default job ids are a digest of it."""
         parsed = self.parsed
         if parsed is not None and self.password_function is not None:
-            from incumbent.engines.password import FunctionUrl
-
             parsed = FunctionUrl.pack(parsed, self.password_function)
         return [self.text, self.scheme, parsed, self.settings]
 
     def __setstate__(self, state: list[Any]) -> None:
-        from incumbent.engines.password import FunctionUrl
-
         text, scheme, parsed, settings = state
         password_function = None
         if isinstance(parsed, FunctionUrl):
@@ -134,8 +129,6 @@ def resolve(url: str | ResolvedUrl, password: Callable[[], str] | None = None) -
         parsed = read_url(url)
         password_function = None
         if password is not None:
-            from incumbent.engines.password import PasswordFunction, replace_password
-
             password_function = PasswordFunction(password)
             parsed = replace_password(parsed, password_function)
         settings = _read_settings(scheme, parsed, password_function)
@@ -236,8 +229,6 @@ async def _settings_for_new_engine(url: ResolvedUrl) -> object:
     """With a password function, wait for its first result and read the settings again with that."""
     if url.parsed is None or url.password_function is None:
         return url.settings
-    from incumbent.engines.password import PasswordFunction, replace_password
-
     # A new one, because it can't be pickled once it was called, and `url` must stay picklable.
     password_function = PasswordFunction(url.password_function.function)
     await password_function.refresh()
@@ -327,8 +318,6 @@ def _find(scheme: str) -> tuple[str, str]:
 
 
 def _registered() -> dict[str, tuple[str, str]]:
-    from importlib.metadata import entry_points  # slow to import, and built-in engines do not need it
-
     found: dict[str, tuple[str, str]] = {}
     for point in entry_points(group=ENTRY_POINT_GROUP):
         found.setdefault(point.name, (point.module, point.attr))

@@ -2,12 +2,10 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Any, Protocol, Self, TypeGuard
+from typing import Any, Protocol, Self, TypeGuard
 
 from incumbent.engines.api import Engine
-
-if TYPE_CHECKING:
-    from incumbent.engines.overdue import OverdueMarks  # imports asyncio
+lazy from incumbent.engines.overdue import OverdueMarks
 
 
 class AdaptableSettings(ABC):
@@ -23,7 +21,7 @@ class AdaptableSettings(ABC):
 class HasOverdueMarks[K](Protocol):
     """An engine that uses wall clocks to end overdue sessions sooner: see `engines.expiry`. `K` identifies a session."""
 
-    overdue_marks: OverdueMarks[K]
+    overdue_marks: "OverdueMarks[K]"  # noqa: UP037  - would load the lazy name
 
 
 def adapt_settings(settings: object, required: Collection[str]) -> object:

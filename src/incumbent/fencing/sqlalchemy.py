@@ -11,10 +11,13 @@ from contextlib import (
     contextmanager,
 )
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, overload
+from typing import Any, Protocol, overload
 
 from sqlalchemy import Connection, Engine, event
 from sqlalchemy.orm import Session, SessionTransaction, sessionmaker
+
+# Importing this needs greenlet, which sync programs may lack.
+lazy from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_sessionmaker
 
 from incumbent.errors import InvalidInput
 from incumbent.fencing.limits import MAX_IDLE_S
@@ -24,9 +27,6 @@ from incumbent.fencing.sql import TABLE
 from incumbent.fencing.sqlalchemy_dialects import Dialects
 from incumbent.fencing.sqlalchemy_guard import TransactionGuard
 from incumbent.fencing.turn import WAIT_S
-
-if TYPE_CHECKING:  # importing this needs greenlet, which sync programs may lack
-    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_sessionmaker
 
 _Protect = Callable[[Connection], None]
 

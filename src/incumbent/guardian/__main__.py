@@ -2,22 +2,21 @@
 
 import signal
 import sys
+lazy import asyncio
+
+from incumbent.errors import ProtocolViolation
+lazy from incumbent.guardian.session_ender import guard
+lazy from incumbent.system.helper_link import link_to_parent
 
 # Ignore the signals that tell a whole process group or service to end: Ctrl-C, a closed terminal, SIGTERM of a service
 # manager. The guarded process may die of them, and then the helper has work to do. It ends after the guarded process, never
-# before.
+# before. The slow imports are lazy, so that this happens first.
 for ignored in ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGTSTP"):
     if hasattr(signal, ignored):
         signal.signal(getattr(signal, ignored), signal.SIG_IGN)
 
 
 def main() -> int:
-    import asyncio
-
-    from incumbent.errors import ProtocolViolation
-    from incumbent.guardian.session_ender import guard
-    from incumbent.system.helper_link import link_to_parent
-
     try:
         with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
             return runner.run(guard(*link_to_parent()))

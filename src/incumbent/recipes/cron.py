@@ -25,7 +25,7 @@ FIX: Final = 'write minute, hour, day of month, month and day of week, as in "0 
 def cron_ticks(expression: str, timezone: str | tzinfo | None) -> Ticks:
     """Raises InvalidInput, and Unsupported if cronsim is not installed."""
     try:
-        from cronsim import CronSim, CronSimError
+        from cronsim import CronSim, CronSimError  # noqa: PLC0415  - optional
     except ImportError as error:
         raise Unsupported("`cron` requires the cronsim library: pip install cronsim") from error
     zone = _zone(timezone)

@@ -2,10 +2,10 @@
 
 import errno
 import stat
-import tempfile
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+lazy import tempfile
 
 from incumbent.errors import InvalidInput
 from incumbent.system.atomic_file import write_atomically

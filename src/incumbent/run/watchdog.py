@@ -16,6 +16,7 @@ from typing import Final
 from incumbent.guardian.tree_proofs import TreeState, say
 from incumbent.run.isolation import isolate_children
 from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport, exit_code, receive
+from incumbent.run.token_file import remove
 from incumbent.run.tree import (
     become_subreaper,
     children,
@@ -107,8 +108,6 @@ class TreeWatchdog:
         if self._cgroup is not None:
             self._cgroup.remove()
         if self._plan.leftover and self._orphaned and not self._dismissed:
-            from incumbent.run.token_file import remove  # what it imports would delay each start
-
             remove(Path(self._plan.leftover))
 
     def _on_supervisor_dead(self) -> None:

@@ -1,11 +1,9 @@
 """Exponential backoff between the attempts of an operation."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from random import Random
 
 from incumbent.system import unmocked
-
-if TYPE_CHECKING:
-    from random import Random
 
 BACKOFF_MIN_S: Final = 0.05
 BACKOFF_MAX_S: Final = 2.0

@@ -4,6 +4,7 @@ These are the real modules. Type checkers see their real types when they check f
 platforms, where most of the calls do not exist. Ask `capabilities` before running such code.
 """
 
+import ctypes
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -58,6 +59,4 @@ def signals_named(*names: str) -> frozenset[int]:
 
 def c_library() -> Any:
     """The C library of this process. None on Windows."""
-    import ctypes
-
     return None if sys.platform == "win32" else ctypes.CDLL(None, use_errno=True)

@@ -1,5 +1,6 @@
 """Finds out whether other hosts can use a directory too. Locks on a shared file system do not exclude processes of other hosts."""
 
+import ctypes
 import os
 import re
 import struct
@@ -7,9 +8,11 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+lazy import subprocess
 
 from incumbent.errors import InvalidInput
 from incumbent.system import linux, native
+lazy from incumbent.system import windows
 
 MOUNTINFO: Final = Path("/proc/self/mountinfo")
 SHARED_DISKS: Final = frozenset({"gfs2", "ocfs2"})
@@ -93,8 +96,6 @@ def kind_of(directory: Path, mountinfo: Path = MOUNTINFO) -> str:
 
 def _kind_without_proc(directory: Path) -> str:
     if sys.platform == "win32":
-        from incumbent.system import windows
-
         return windows.drive_kind(directory)
     elif sys.platform == "linux":
         return _kind_by_statfs(directory)
@@ -103,8 +104,6 @@ def _kind_without_proc(directory: Path) -> str:
 
 
 def _kind_by_statfs(directory: Path) -> str:
-    import ctypes
-
     found = ctypes.create_string_buffer(STATFS_BYTES_MAX)
     if linux.c_library().statfs(os.fsencode(directory), found) != 0:
         return f"unknown, because statfs fails: {os.strerror(ctypes.get_errno())}"
@@ -113,8 +112,6 @@ def _kind_by_statfs(directory: Path) -> str:
 
 def _kind_by_df(directory: Path) -> str:
     """`df -l` prints a heading, and a line for the directory only if its file system is local."""
-    import subprocess
-
     command = ["/bin/df", "-P", "-l", str(directory)]
     try:
         with native.popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:

@@ -22,11 +22,8 @@ from functools import cache, partial
 from importlib import import_module
 from importlib.util import find_spec, module_from_spec
 from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    import selectors
-    import subprocess
-
+lazy import selectors
+lazy import subprocess
 
 WAIT_S_MAX: Final = 3600.0
 """A greenlet always waits with a timer. Without one, gevent would report a deadlock, as it doesn't see our threads."""

@@ -50,6 +50,7 @@ if sys.platform == "win32":
 
 else:
     import fcntl
+    import resource
 
     NO_FOLLOW: Final = os.O_NOFOLLOW
     READ_AND_SYNC: Final = os.O_RDONLY
@@ -110,8 +111,6 @@ def descriptors_max() -> int:
     if sys.platform == "win32":
         return 0
     else:
-        import resource
-
         return max(0, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
 
 

@@ -9,6 +9,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from incumbent.system.process import process_start_ticks
+from incumbent.system.process_watch import POLL_S, watch_process
 from incumbent.system.unmocked import daemon_thread
 
 _PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
@@ -25,9 +27,6 @@ def die_with(parent_pid: int) -> None:
 
 
 def _exit_after(pid: int) -> None:
-    from incumbent.system.process import process_start_ticks
-    from incumbent.system.process_watch import POLL_S, watch_process
-
     with suppress(ProcessLookupError):
         watch = watch_process(pid, process_start_ticks(pid) or 0)
         while not watch.is_dead():

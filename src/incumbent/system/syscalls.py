@@ -4,6 +4,7 @@ A Python that was compiled against old headers, as conda-forge's is, has no `os.
 kernel. These functions then call the C library. They raise OSError where the system itself lacks the call.
 """
 
+import ctypes
 import errno
 from typing import Final
 
@@ -47,8 +48,6 @@ def memfd_create(name: str) -> int:
 
 
 def _call(name: str, *arguments: int | bytes) -> int:
-    import ctypes
-
     known = is_linux() and not os.uname().machine.startswith(_OTHER_NUMBERS)
     function = getattr(ctypes.CDLL(None, use_errno=True), name, None) if known else None
     if function is None:

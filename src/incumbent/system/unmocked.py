@@ -8,20 +8,12 @@ import sys
 import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING
+lazy from asyncio.tasks import sleep as sleep  # noqa: PLC0414  - exported; the fences don't need asyncio
 
 if TYPE_CHECKING:
-    from asyncio.tasks import sleep as sleep  # noqa: PLC0414  - exported
     from threading import Thread as Thread  # noqa: PLC0414, TID251  - exported
 else:
     Thread = threading._MainThread.__base__  # noqa: SLF001  - the public name may be a mock already
-
-    def __getattr__(name: str) -> object:
-        """Import asyncio only for a module that needs `sleep`. It is slow to import, and the fences work without it."""
-        if name != "sleep":
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from asyncio.tasks import sleep
-
-        return sleep
 
 
 def daemon_thread(name: str, target: Callable[[], object]) -> Thread:

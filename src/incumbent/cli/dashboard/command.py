@@ -6,7 +6,7 @@ import logging
 import sys
 from functools import partial
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from incumbent.cli.dashboard.buttons import operate
 from incumbent.cli.elections.command import engine_faults, open_engine
@@ -24,9 +24,8 @@ from incumbent.net.address import Address, show_address
 from incumbent.net.tls import Tls
 from incumbent.system.interrupt import run_until_stopped
 from incumbent.voter.client.operator import NodeReport, Operator
-
-if TYPE_CHECKING:
-    from incumbent.dashboard.server import DashboardSettings
+lazy from incumbent.dashboard.security import read_credentials
+lazy from incumbent.dashboard.server import DashboardSettings, serve
 
 POLL_RATE: Final = 100
 POLL_RATE_MAX: Final = 10_000
@@ -37,9 +36,6 @@ VOTERS_TIMEOUT_S: Final = 10.0
 def dashboard(arguments: argparse.Namespace) -> int:
     """Serve until SIGINT or SIGTERM. Raises IncumbentError."""
     require_extra()
-    from incumbent.dashboard.security import read_credentials
-    from incumbent.dashboard.server import DashboardSettings
-
     url = find_url(arguments.url)
     registry.check_url(url)
     if not 1 <= arguments.poll_rate <= POLL_RATE_MAX:
@@ -84,8 +80,6 @@ async def serve_dashboard(
     demo: DemoControls | None = None,
     route: str = "",
 ) -> None:
-    from incumbent.dashboard.server import serve
-
     async def examine() -> list[str]:
         return [statement.text for statement in await engine_faults(url)]
 

@@ -21,7 +21,9 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import connect
 from incumbent.net.address import is_loopback
 from incumbent.system.clock import BoottimeClock
-from incumbent.system.interrupt import run_interruptibly
+from incumbent.system.interrupt import run_interruptibly, run_until_stopped
+lazy from incumbent.cli.dashboard.command import listen_address, require_extra, serve_dashboard
+lazy from incumbent.dashboard.server import DashboardSettings
 
 WEB_TTL_S: Final = 2.0
 """Long enough to watch a lease expire."""
@@ -60,12 +62,7 @@ def demo(arguments: argparse.Namespace) -> int:
 
 def _web(arguments: argparse.Namespace) -> int:
     """Show the nodes on the dashboard, where the viewer injects the faults."""
-    from incumbent.cli.dashboard.command import listen_address, require_extra, serve_dashboard
-    from incumbent.system.interrupt import run_until_stopped
-
     require_extra()
-    from incumbent.dashboard.server import DashboardSettings
-
     listen = listen_address(arguments.listen or "0")
     if arguments.json:
         raise InvalidInput("--json", "cannot be combined with --web", "remove one of them")

@@ -40,6 +40,7 @@ from incumbent.leadership.state.shares import is_key
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system.unmocked import sleep
+lazy from incumbent.recipes.standby.known_replicas import read_replicas
 
 POLL_S: Final = 0.2
 """The pause between two reads of the groups in which the host still works."""
@@ -202,8 +203,6 @@ class HostDrain:
                     work = RemainingWork(name, one.candidate, HostActivity.DATA_NODE)
                     self.remaining.setdefault(name, []).append(work)
         elif kind is ElectionKind.STANDBY:
-            from incumbent.recipes.standby.known_replicas import read_replicas  # loads the storage code
-
             replicas = await read_replicas(self._engine, name)
             self.seen.update(replicas)
             if any(is_called(one, self.host) for one in replicas):

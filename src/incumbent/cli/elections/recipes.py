@@ -18,6 +18,8 @@ from incumbent.recipes.partitions.admin import read_overview, remove_node
 from incumbent.recipes.ring import CELL as RING_CELL
 from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
+lazy from incumbent.recipes.standby.known_replicas import read_replicas
+lazy from incumbent.recipes.standby.status import read_standby_status, remove_replica
 
 logger = get_logger(__name__)
 
@@ -66,8 +68,6 @@ async def remove(election: Election, node: str, timeout_s: float) -> Outcome:
 
 
 async def _remove(election: Election, node: str) -> bool:
-    from incumbent.recipes.standby.status import read_standby_status, remove_replica  # see `_standby`
-
     context = election_context(election)
     if standby := await read_standby_status(context.engine, election.name):
         existed = await remove_replica(context.engine, election.name, node)
@@ -104,9 +104,6 @@ async def _partitions(election: Election) -> RecipeStatus | None:
 
 
 async def _standby(election: Election) -> RecipeStatus | None:
-    # Imported here because it loads the storage code, which other commands do not need.
-    from incumbent.recipes.standby.status import read_standby_status
-
     found = await read_standby_status(election_context(election).engine, election.name)
     if found is None:
         return None
@@ -142,8 +139,6 @@ async def _slots(election: Election) -> RecipeStatus | None:
 
 async def node_names(election: Election) -> list[str]:
     """The nodes of partitions or the replicas of a standby, including those that are down."""
-    from incumbent.recipes.standby.known_replicas import read_replicas  # see `_standby`
-
     if election.name.startswith("standby/"):
         return await read_replicas(election_context(election).engine, election.name)
     overview = await read_overview(election_context(election), election.name)

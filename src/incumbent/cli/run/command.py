@@ -27,6 +27,7 @@ from incumbent.run.token_file import TokenFile
 from incumbent.run.toml_file import errors_in
 from incumbent.run.url_source import UrlSource
 from incumbent.text import get_logger, one_line
+lazy from incumbent.run.supervisor import Supervisor
 
 logger = get_logger("incumbent.run")
 
@@ -124,8 +125,6 @@ def _check_bind(host: str, port: int) -> None:
 async def _supervise(
     options: RunOptions, source: UrlSource, token_file: TokenFile, inherited: list[int]
 ) -> int:
-    from incumbent.run.supervisor import Supervisor
-
     return await Supervisor(options, Launcher(options, token_file, inherited), source).run()
 
 

@@ -1,11 +1,10 @@
 """Prints the demo's progress: a line for each failover, and on a terminal a table of the nodes below them."""
 
 import sys
-from typing import TYPE_CHECKING, Final, Protocol, TextIO
+from typing import Final, Protocol, TextIO
 
-if TYPE_CHECKING:
-    from incumbent.demo.election.faults import Failover, LeadershipBoard
-    from incumbent.demo.election.nodes import DemoNodes
+lazy from incumbent.demo.election.faults import Failover, LeadershipBoard
+lazy from incumbent.demo.election.nodes import DemoNodes
 
 TITLES: Final = {
     "holder_killed": "SIGKILL of the leader",

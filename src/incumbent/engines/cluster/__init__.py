@@ -13,17 +13,21 @@ For both: ``tls_certificate``, ``tls_key`` and ``tls_ca``, three PEM files.
 """
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from incumbent.engines.api import Engine
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
+from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.net.address import Address, address_of
 from incumbent.net.tls import TlsFiles
-
-if TYPE_CHECKING:
-    from incumbent.voter.config import VoterConfig
+lazy from incumbent.engines.cluster.remote import open_remote
+lazy from incumbent.engines.cluster.voter_link import open_engine as start_voter
+lazy from incumbent.node.limits import limits_from
+lazy from incumbent.voter.config import VoterConfig, check_config, timing
+lazy from incumbent.voter.transport.access import read_secret
 
 # Repeats node.limits.SETTABLE_LIMITS, because the guardian imports this package and must stay small.
 LIMIT_OPTIONS: Final = (
@@ -55,8 +59,6 @@ class RemoteSettings:
 
     def read_secrets(self) -> tuple[str, ...]:
         """Raises InvalidInput."""
-        from incumbent.voter.transport.access import read_secret
-
         return () if self.secret_file is None else (read_secret(self.secret_file),)
 
 
@@ -75,8 +77,6 @@ async def connect(url: str) -> Engine:
 
 async def open_engine(settings: RemoteSettings | VoterConfig) -> Engine:
     if isinstance(settings, RemoteSettings):
-        from incumbent.engines.cluster.remote import open_remote
-
         return await open_remote(
             settings.seeds,
             settings.cluster,
@@ -84,8 +84,6 @@ async def open_engine(settings: RemoteSettings | VoterConfig) -> Engine:
             settings.read_secrets(),
             insecure=settings.insecure,
         )
-    from incumbent.engines.cluster.voter_link import open_engine as start_voter
-
     return await start_voter(settings)
 
 
@@ -138,12 +136,6 @@ def parse(url: str | EngineUrl) -> VoterConfig:
     for option in ("cluster", "node", "peers"):
         if not parsed.options.get(option):
             raise InvalidInput(option, "is missing", f"use {EXAMPLE}")
-    from pathlib import Path
-
-    from incumbent.ids import DEFAULT_PROTOCOL
-    from incumbent.node.limits import limits_from
-    from incumbent.voter.config import VoterConfig, check_config, timing
-
     config = VoterConfig(
         cluster=parsed.options["cluster"],
         node=parsed.options["node"],

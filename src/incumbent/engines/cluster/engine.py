@@ -9,7 +9,7 @@ import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from incumbent.engines.api import (
     Cell,
@@ -68,10 +68,8 @@ from incumbent.kv.api import (
 )
 from incumbent.system.fork import OwningProcess
 from incumbent.voter.transport.changed_keys import ChangedKeys
-
-if TYPE_CHECKING:
-    from incumbent.net.tls import TlsFiles
-    from incumbent.voter.voter import Voter
+lazy from incumbent.net.tls import TlsFiles
+lazy from incumbent.voter.voter import Voter
 
 PATIENCE_PARTS: Final = 100
 PATIENCE_S_MAX: Final = 0.05

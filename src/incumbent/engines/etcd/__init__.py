@@ -11,6 +11,7 @@ from incumbent.engines.etcd.layout import EtcdLayout
 from incumbent.engines.etcd.settings import ENDPOINTS_MAX, OPTIONS, EtcdSettings, parse
 from incumbent.engines.password import PasswordFunction
 from incumbent.engines.url import EngineUrl
+lazy from incumbent.engines.etcd.engine import EtcdEngine
 
 __all__ = ["ENDPOINTS_MAX", "OPTIONS", "connect", "open_engine", "parse", "read_settings"]
 
@@ -35,6 +36,4 @@ async def connect(url: str) -> Engine:
 
 
 async def open_engine(arguments: OpenArguments) -> Engine:
-    from incumbent.engines.etcd.engine import EtcdEngine
-
     return await EtcdEngine.open(*arguments)

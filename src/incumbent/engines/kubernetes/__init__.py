@@ -13,6 +13,7 @@ from pathlib import Path
 from incumbent.engines.api import Engine
 from incumbent.engines.kubernetes.settings import OPTIONS, KubernetesSettings, parse, parse_text
 from incumbent.errors import InvalidInput, Unsupported
+lazy from incumbent.engines.kubernetes.engine import KubernetesEngine
 
 __all__ = ["OPTIONS", "check_driver", "connect", "open_engine", "parse", "read_settings"]
 
@@ -47,7 +48,5 @@ async def look(url: str) -> Engine:
 
 
 async def open_engine(settings: tuple[KubernetesSettings, float], *, look: bool = False) -> Engine:
-    from incumbent.engines.kubernetes.engine import KubernetesEngine
-
     given, timeout_s = settings
     return await KubernetesEngine.open(given.located(), call_timeout_s=timeout_s, look=look)

@@ -187,7 +187,7 @@ def _read(path: Path) -> Mapping[str, Any]:
 
 def _read_yaml(path: Path, text: str) -> object:
     try:
-        import yaml  # type: ignore[import-untyped]
+        import yaml  # type: ignore[import-untyped]  # noqa: PLC0415  - optional
     except ImportError as error:
         raise _bad(f"{path} is YAML, but PyYAML is not installed", "pip install pyyaml") from error
     try:

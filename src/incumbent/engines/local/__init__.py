@@ -14,6 +14,8 @@ from typing import NamedTuple
 from incumbent.engines.api import Engine
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
+lazy from incumbent.engines.local.directory import is_used, temporary_beside
+lazy from incumbent.engines.local.engine import LocalEngine
 
 OPTIONS = ("busy_timeout", "detect_death")
 
@@ -34,8 +36,6 @@ async def connect(url: str) -> Engine:
 
 
 async def open_engine(settings: LocalSettings) -> Engine:
-    from incumbent.engines.local.engine import LocalEngine
-
     directory, busy_timeout_s, detect_death = settings
     return await LocalEngine.open(directory, busy_timeout_s=busy_timeout_s, detect_death=detect_death)
 
@@ -43,8 +43,6 @@ async def open_engine(settings: LocalSettings) -> Engine:
 async def look(url: str) -> Engine:
     """As `connect`, but create nothing. Raises NeverUsed if there is no database."""
     directory, busy_timeout_s, _ = read_settings(url)
-    from incumbent.engines.local.engine import LocalEngine
-
     return await LocalEngine.open(directory, busy_timeout_s=busy_timeout_s, look=True)
 
 
@@ -52,9 +50,6 @@ async def try_out(url: str) -> Engine:
     """As `connect`, for measurements. If the directory was never used, measures a temporary one on the same disk: a directory that
     root creates before the service's first start would be closed to the service."""
     settings = read_settings(url)
-    from incumbent.engines.local.directory import is_used, temporary_beside
-    from incumbent.engines.local.engine import LocalEngine
-
     if is_used(settings.directory):
         return await open_engine(settings)
     temporary = temporary_beside(settings.directory)

@@ -9,6 +9,7 @@ which a proxy or a failover loses.
 from incumbent.engines.api import Engine
 from incumbent.engines.mysql.settings import OPTIONS, MysqlSettings
 from incumbent.system.requirements import require
+lazy from incumbent.engines.mysql.engine import open_on_table
 
 __all__ = ["OPTIONS", "check_driver", "connect", "open_engine", "read_settings"]
 
@@ -27,8 +28,6 @@ async def look(url: str) -> Engine:
 
 async def open_engine(settings: MysqlSettings, *, look: bool = False) -> Engine:
     check_driver(settings)
-    from incumbent.engines.mysql.engine import open_on_table
-
     return await open_on_table(settings, may_create=not look)
 
 

@@ -15,6 +15,8 @@ from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.engines.records.model import EPOCH_MAX, META, MetaRecord, decoded
 from incumbent.errors import InvalidInput
 from incumbent.ids import TOKEN_INCARNATION_MAX
+lazy from incumbent.engines.mysql.comparison import compare_servers
+lazy from incumbent.engines.mysql.store import MysqlStore
 
 OLDEST: Final = {"MySQL": (8, 0), "MariaDB": (10, 11)}
 """The oldest versions that are tested."""
@@ -25,9 +27,6 @@ async def examine(url: str) -> Examination:
     """Changes nothing. Raises InvalidInput, EngineUnavailable, NotAllowed."""
     settings = MysqlSettings.parse(url)
     check_driver(settings)
-    from incumbent.engines.mysql.comparison import compare_servers
-    from incumbent.engines.mysql.store import MysqlStore
-
     store, findings = MysqlStore(settings), list[Finding]()
     try:
         is_replicating = await store.is_replicating()

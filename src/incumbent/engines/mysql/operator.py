@@ -3,6 +3,7 @@
 from incumbent.engines.mysql import check_driver
 from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.engines.records.restores import VerifiedStore
+lazy from incumbent.engines.mysql.store import MysqlStore
 
 
 async def bump(url: str) -> int:
@@ -12,8 +13,6 @@ async def bump(url: str) -> int:
     """
     settings = MysqlSettings.parse(url)
     check_driver(settings)
-    from incumbent.engines.mysql.store import MysqlStore
-
     store = MysqlStore(settings)
     try:
         await store.prepare(may_create=True, is_operator=True)

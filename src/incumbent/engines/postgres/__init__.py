@@ -9,6 +9,7 @@ seen the session's renewal counter unchanged for a whole TTL: see `engines.expir
 from incumbent.engines.api import Engine
 from incumbent.engines.postgres.settings import OPTIONS, PostgresSettings
 from incumbent.system.requirements import require
+lazy from incumbent.engines.postgres.engine import PostgresEngine
 
 __all__ = ["OPTIONS", "check_driver", "connect", "open_engine", "read_settings"]
 
@@ -31,8 +32,6 @@ async def look(url: str) -> Engine:
 
 async def open_engine(settings: PostgresSettings, *, look: bool = False) -> Engine:
     check_driver(settings)
-    from incumbent.engines.postgres.engine import PostgresEngine
-
     return await PostgresEngine.open(settings, look=look)
 
 

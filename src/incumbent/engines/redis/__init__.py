@@ -5,6 +5,7 @@ redis://user:password@host:6379/0?accept=advisory&namespace=incumbent
 
 from incumbent.engines.api import Engine
 from incumbent.engines.redis.settings import OPTIONS, RedisSettings
+lazy from incumbent.engines.redis.engine import RedisEngine
 
 __all__ = ["OPTIONS", "connect", "open_engine", "read_settings"]
 
@@ -20,6 +21,4 @@ async def connect(url: str) -> Engine:
 
 
 async def open_engine(settings: RedisSettings) -> Engine:
-    from incumbent.engines.redis.engine import RedisEngine
-
     return await RedisEngine.open(settings)

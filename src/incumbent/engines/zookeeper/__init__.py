@@ -7,15 +7,13 @@ The path is the node below which everything lies (``/incumbent`` when there is n
 candidates instead; ``tls=1``, or the PEM files ``tls_ca``, ``tls_certificate`` and ``tls_key``.
 """
 
-from typing import TYPE_CHECKING
-
 from incumbent.engines.zookeeper.settings import OPTIONS, ZooKeeperSettings, parse_text
 from incumbent.system.requirements import require
+lazy from incumbent.engines.api import Engine
+lazy from incumbent.engines.zookeeper.engine import ZooKeeperEngine
 
 __all__ = ["OPTIONS", "check_driver", "connect", "open_engine", "read_settings"]
 
-if TYPE_CHECKING:
-    from incumbent.engines.api import Engine
 
 read_settings = parse_text
 
@@ -34,8 +32,6 @@ async def look(url: str) -> Engine:
 async def open_engine(settings: ZooKeeperSettings, *, look: bool = False) -> Engine:
     settings.check_files()
     check_driver(settings)
-    from incumbent.engines.zookeeper.engine import ZooKeeperEngine
-
     return await ZooKeeperEngine.open(settings, look=look)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from incumbent.engines.api import Ref
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
@@ -19,11 +19,10 @@ from incumbent.system import native
 from incumbent.system.fork import OwningProcess, delaying_forks
 from incumbent.system.portal import Portal
 from incumbent.system.shortage import is_shortage
-
-if TYPE_CHECKING:
-    from incumbent.guardian.supervisor import Guardian
-    from incumbent.guardian.tree_proofs import TreeProofs
-    from incumbent.leadership.core.session_file import SessionFile
+lazy from incumbent.guardian.saved_sessions import SOCKET, beside, temporary_path
+lazy from incumbent.guardian.supervisor import Guardian
+lazy from incumbent.guardian.tree_proofs import TreeProofs
+lazy from incumbent.leadership.core.session_file import SessionFile
 
 GUARDIAN_DELAY_S: Final = 0.25
 """A guardian costs more CPU time than a lock, so a process that is done with its locks this soon never starts one."""
@@ -46,8 +45,6 @@ class DeathWatches:
 
     async def add_resume_file(self, path: Path) -> SessionFile:
         """Raises InvalidInput and Unsupported."""
-        from incumbent.leadership.core.session_file import SessionFile
-
         session_file = await SessionFile.open(
             path,
             clock=self._world.clock,
@@ -68,8 +65,6 @@ class DeathWatches:
             if is_needed and container.in_container():
                 _advise_sidecar(self._ttl)
             return
-        from incumbent.guardian.saved_sessions import SOCKET, beside, temporary_path
-
         path = temporary_path(directory)
         try:
             await self.add_resume_file(path)
@@ -95,8 +90,6 @@ class DeathWatches:
             self._stack.push_async_callback(self._deferred.close)
             self.all.append(self._deferred)
             return
-        from incumbent.guardian.supervisor import Guardian
-
         try:
             guardian = await Guardian.start(trees=self._trees)
         except Unsupported as error:
@@ -227,9 +220,7 @@ class _DeferredGuardian:
     def _catch_up(self) -> None:
         if not self._is_settled:
             try:
-                with delaying_forks():
-                    from incumbent.guardian.supervisor import Guardian
-
+                with delaying_forks():  # the first use of this name imports its module
                     self._guardian = Guardian()
                 self._is_settled = True
             except (

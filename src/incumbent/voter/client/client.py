@@ -13,7 +13,7 @@ from contextlib import aclosing
 from contextvars import Context
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, assert_never
+from typing import Any, Final, assert_never
 
 from incumbent.consensus.api import Role
 from incumbent.errors import (
@@ -55,9 +55,7 @@ from incumbent.voter.transport.frames import (
     Submit,
     encoded_bytes,
 )
-
-if TYPE_CHECKING:  # a guardian's helper process is a client without a voter, and need not load one
-    from incumbent.voter.loop.driver import Driver
+lazy from incumbent.voter.loop.driver import Driver
 
 BACKOFF_MIN_S: Final = 0.002
 BACKOFF_MAX_S: Final = 0.25

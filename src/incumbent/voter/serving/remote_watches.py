@@ -1,7 +1,6 @@
 """The watches of clients. A client is told that something changed, and reads what."""
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from incumbent.errors import Overloaded, ProtocolViolation, WatchLost
 from incumbent.system.tasks import start_task
@@ -9,9 +8,7 @@ from incumbent.voter.transport.access import AccessRules
 from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import FrameConnection
 from incumbent.voter.transport.frames import Watch, WatchOver, WatchWoken, encode_frame
-
-if TYPE_CHECKING:
-    from incumbent.voter.loop.driver import Driver
+lazy from incumbent.voter.loop.driver import Driver
 
 
 class RemoteWatches:
