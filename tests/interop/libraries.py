@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 from tests.interop import extras
+from tests.servers import lazy_imports
 from tests.servers.packages import ROOT, _once, _run, conda, fetch_all
 
 LOCK = ROOT / "requirements-dev.lock"
@@ -97,7 +98,10 @@ class Environment:
             _run([*install, "--compile-bytecode", "-r", str(pins), "--overrides", str(pins)], ROOT)
 
         inputs = f"{self}{ROOT}{LOCK.read_text()}{(ROOT / 'pyproject.toml').read_text()}"
-        return _once(f"environment-{hashlib.sha256(inputs.encode()).hexdigest()[:12]}", create) / "bin"
+        folder = _once(f"environment-{hashlib.sha256(inputs.encode()).hexdigest()[:12]}", create)
+        for site_packages in folder.glob("lib/python3.14*/site-packages"):
+            lazy_imports.install(site_packages)
+        return folder / "bin"
 
 
 ENVIRONMENTS = {

@@ -11,6 +11,7 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
+from tests.servers import lazy_imports
 from tests.servers.packages import CACHE, ROOT, FetchFailed, NotAvailable, _once, _run, debian, libraries
 
 LOCK = ROOT / "requirements-dev.lock"
@@ -62,7 +63,9 @@ def python():
             show_progress=False,
         )
 
-    return _once(f"windows-python-{PYTHON}", lambda directory: asyncio.run(install(directory)))
+    folder = _once(f"windows-python-{PYTHON}", lambda directory: asyncio.run(install(directory)))
+    lazy_imports.install(folder / "Lib/site-packages")
+    return folder
 
 
 def site_packages():

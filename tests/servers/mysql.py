@@ -18,7 +18,7 @@ from pathlib import Path
 import pymysql
 
 from tests.net.ports import free_addresses, free_port
-from tests.servers import family, janitor
+from tests.servers import family, janitor, lazy_imports
 from tests.servers.packages import FetchFailed, _once, chosen, conda, debian, libraries
 from tests.servers.process import ServerProcess
 
@@ -82,7 +82,9 @@ def template(version=VERSION):
 
 def mysqlclient():
     """A Python with that driver, which PyPI only has as source. conda-forge has no build for 3.15."""
-    return conda("mysqlclient", "2.2", python="3.14") / "python"
+    folder = conda("mysqlclient", "2.2", python="3.14")
+    lazy_imports.install(folder.parent / "lib/python3.14/site-packages")
+    return folder / "python"
 
 
 class Mysql:

@@ -4,6 +4,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from tests.servers import lazy_imports
 from tests.servers.compiler import compiler
 from tests.servers.packages import _once, _run, conda
 
@@ -16,6 +17,7 @@ def programs() -> Path:
     """The `bin` folder with `uwsgi` and the Python that it embeds."""
     folder = conda("python", PYTHON, libpython=PYTHON)
     libraries = folder.parent / "lib"
+    lazy_imports.install(libraries / f"python{PYTHON}/site-packages")
 
     def build(directory: Path) -> None:
         variables = [f"CC={compiler()}", f"LDFLAGS=-L{libraries} -Wl,-rpath,{libraries}"]
