@@ -20,13 +20,13 @@ from urllib.parse import urlencode
 lazy from importlib.metadata import entry_points
 
 from incumbent.engines.api import Ender, Engine, Guarantees
-from incumbent.engines.examination import Examination
 from incumbent.engines.required import adapt_engine, adapt_settings
 from incumbent.engines.socket_url import SOCKET_FORM
 from incumbent.engines.url import EngineUrl, in_own_scheme, read_url, scheme_of, without_line_ending
 from incumbent.errors import EngineError, InvalidInput, Unsupported
 from incumbent.ids import TOKEN_INCARNATION_MAX, split_token
 from incumbent.system.requirements import require_bundled
+lazy from incumbent.engines.examination import Examination
 lazy from incumbent.engines.password import FunctionUrl, PasswordFunction, replace_password
 
 ENTRY_POINT_GROUP: Final = "incumbent.engines"
@@ -53,8 +53,11 @@ _SCHEME_HINTS: Final = {
         "for the processes of one machine, use local:///absolute/directory",
     ),
 }
-REQUIRABLE: Final = tuple(f.name for f in fields(Guarantees) if f.type in (bool, "bool"))
+REQUIRABLE: Final = tuple(f.name for f in fields(Guarantees) if f.type is bool)
 """The guarantees that a caller can require: those that are true or false."""
+
+# A dataclass evaluates its annotations, which would load the lazy name. It doesn't evaluate an alias.
+type _OptionalFunction = PasswordFunction | None
 
 
 @dataclass(frozen=True, repr=False)
@@ -65,8 +68,7 @@ class ResolvedUrl:
     scheme: str
     parsed: EngineUrl | None  # None: a third-party engine's own syntax
     settings: object | None = None  # None: the engine reads the text itself
-    # Never called: each engine gets its own.
-    password_function: "PasswordFunction | None" = None  # noqa: UP037  - would load the lazy name
+    password_function: _OptionalFunction = None  # never called: each engine gets its own
 
     def __str__(self) -> str:
         return f"{self.scheme}://…" if self.parsed is None else str(self.parsed)

@@ -26,13 +26,14 @@ from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.blocking.shared_campaign import SharedCampaign
 from incumbent.leadership.campaign.shutdown import DefaultSigterm
 from incumbent.leadership.campaign.work import WorkFinished
-from incumbent.leadership.election import Contender, run_campaigns
+from incumbent.leadership.election import run_campaigns
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting, Unknown
 from incumbent.leadership.term import Term, was_told
-from incumbent.recipes import leader_value, lock, membership, ring, schedule, semaphore, sequence
+from incumbent.recipes import leader_value, membership, ring, schedule, semaphore, sequence
+from incumbent.recipes.blocking_lock import Lock
 from incumbent.recipes.membership import News, Peer
 from incumbent.recipes.ticks import Mark, Missed, Tick, Ticks
 from incumbent.recipes.view import View
@@ -57,16 +58,6 @@ class BlockingRecipe[R](BlockingWrapper[R]):
     ) -> None:
         connection = connection_of(cluster)
         super().__init__(Remote(connection, make, marks_thread=marks_thread, has_callbacks=has_callbacks))
-
-
-class Lock(lock.BaseLock):
-    """The same as `incumbent.recipes.Lock`, except that `holder` is a blocking call."""
-
-    _is_blocking = True
-
-    def holder(self) -> Sighting:
-        """Return the current holder: a Leader, None (free) or UNKNOWN. Use it for display only, as it can change at any time."""
-        return self._connection().portal.call(self._home.read_async(Contender.leader, UNKNOWN))
 
 
 class Semaphore(semaphore.BaseSemaphore):

@@ -16,15 +16,15 @@ The database uses WAL with synchronous=FULL: one fsync for each commit, and read
 import errno
 import os
 import secrets
-import shutil
 import sqlite3
 import stat
-import tempfile
 import time
 from contextlib import closing
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
+lazy import shutil
+lazy import tempfile
 
 from incumbent.engines.inputs import NeverUsed
 from incumbent.engines.local.holder import HolderProcess
