@@ -117,6 +117,21 @@ def test_it_would_lose_the_term_if_every_import_were_lazy(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.linux
+def test_a_lock_is_released_and_taken_again_without_free_descriptors(tmp_path):
+    """`local://` then can't list the processes to wake, but its writes are committed."""
+    code = f"""
+import resource, incumbent
+client = incumbent.Client("local://{tmp_path}/elections")
+with client.lock("a") as first:
+    resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
+with client.lock("a") as second:
+    print(second.token > first.token)
+"""
+    assert subprocess.check_output([sys.executable, "-c", code], text=True, timeout=20) == "True\n"
+
+
+@pytest.mark.slow
 def test_only_reviewed_modules_have_lazy_imports():
     """Before you add one, check that no timer, background task, `except` or `finally` uses it."""
     found = {

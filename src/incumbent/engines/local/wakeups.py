@@ -65,7 +65,12 @@ class WakeupSender:
         for member, is_urgent in (rings or {}).items():
             bell = bell_of(member)
             messages[_label(bell)] = _REVISION.pack(revision if is_urgent else LATER) + _GROUP.pack(bell)
-        for entry in self._directory.names():
+        try:
+            entries = self._directory.names()
+        except OSError as error:  # such as a shortage of descriptors; the change is already committed
+            logger.warning("cannot notify other processes: %s; they will notice a few seconds later", error)
+            return
+        for entry in entries:
             label, _, name = entry.rpartition(LABEL_END)
             if label not in messages or (not label and name.endswith(_QUIET)):
                 continue
