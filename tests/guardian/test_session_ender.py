@@ -15,9 +15,9 @@ from incumbent.guardian.session_ender import (
     end_session,
 )
 from incumbent.guardian.wire import COMMAND_CODEC, Command, GuardianHello, Quit, WatchSession
-from incumbent.sim.loop import simulate
 from incumbent.system.helper_link import PipeEnd
 from incumbent.system.process_watch import PidfdWatch
+from tests.sim.loop import simulate
 
 
 class Pipes:

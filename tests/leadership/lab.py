@@ -12,8 +12,8 @@ from incumbent.leadership.election import Campaign
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.support.environment import Environment
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation
 from tests.engines.stranger import SkippingStranger, StrangerEngine, StrangerStore
+from tests.sim.loop import Simulation
 
 TTL_S = 6.0
 NS = 1_000_000_000

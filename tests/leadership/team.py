@@ -8,9 +8,9 @@ from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.election import Election
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import Lab, until
+from tests.sim.loop import Simulation
 
 
 class Team:

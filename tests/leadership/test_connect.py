@@ -10,9 +10,9 @@ import pytest
 import incumbent
 from incumbent.errors import InvalidInput, OutcomeUnknown, Unsupported
 from incumbent.guardian import supervisor
-from incumbent.sim.loop import Simulation, simulate
 from tests.engines.stranger import StrangerEngine, StrangerStore
 from tests.leadership.lab import Lab
+from tests.sim.loop import Simulation, simulate
 
 
 @pytest.mark.parametrize("ttl", [0, -1.0, float("nan"), float("inf"), 0.01, 10_000])

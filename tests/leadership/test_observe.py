@@ -11,8 +11,8 @@ from incumbent.leadership.connect import Cluster
 from incumbent.leadership.reports.leader import UNKNOWN, Leader, Sighting, leader_of
 from incumbent.leadership.state.member_value import member_value
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
+from tests.sim.loop import Simulation, simulate
 
 
 async def follow(cluster: Cluster, seen: list[Sighting]) -> None:

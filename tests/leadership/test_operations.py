@@ -18,9 +18,9 @@ from incumbent.leadership.results import ResultCode
 from incumbent.leadership.state.control import CONTROL_CELL, DRAINED_MAX
 from incumbent.leadership.state.history import NOT_KNOWN
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, cut, lead_until_lost, mend, until
 from tests.leadership.team import Team, team
+from tests.sim.loop import Simulation, simulate
 
 
 @asynccontextmanager

@@ -39,7 +39,7 @@ def eager_task_for_uvloop(loop, coroutine, **options):
 
 
 def use_eager_tasks(factory):
-    from incumbent.sim import loop as simulated
+    from tests.sim import loop as simulated
 
     class EagerPolicy(type(asyncio.get_event_loop_policy())):
         def new_event_loop(self):

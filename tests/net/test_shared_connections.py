@@ -10,7 +10,7 @@ from incumbent.errors import EngineUnavailable
 from incumbent.net import shared_connections
 from incumbent.net.pool import ConnectionPool
 from incumbent.net.shared_connections import SPARE_S, WAIT_S_MAX, SharedConnections
-from incumbent.sim.loop import simulate
+from tests.sim.loop import simulate
 
 
 class Server:

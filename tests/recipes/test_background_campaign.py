@@ -9,10 +9,10 @@ import incumbent
 from incumbent.engines import registry
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, Unsupported
 from incumbent.recipes import BackgroundCampaign, background_campaign
-from incumbent.sim.loop import simulate
 from tests.leadership import lab
 from tests.leadership.blocking.test_blocking import until
 from tests.leadership.hosts.test_application_cluster import cluster, evict, other, run
+from tests.sim.loop import simulate
 
 __all__ = ["cluster", "other", "run"]
 

@@ -10,8 +10,8 @@ from incumbent.errors import InvalidInput, NotOwner, OutcomeUnknown, VersionConf
 from incumbent.recipes.cache_ring import CacheRing, slots
 from incumbent.recipes.cache_ring import node as cache_ring
 from incumbent.recipes.cache_ring.slots import SlotView, encode_slots
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import simulate
 
 KEYS = [b"key/%d" % number for number in range(40)]
 

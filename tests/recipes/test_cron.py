@@ -13,9 +13,9 @@ from incumbent.errors import InvalidInput, Unsupported
 from incumbent.recipes import blocking
 from incumbent.recipes.cron import cron_ticks
 from incumbent.recipes.schedule import Schedule
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab
 from tests.recipes.test_schedule import Diary, end
+from tests.sim.loop import simulate
 
 BERLIN = "Europe/Berlin"
 

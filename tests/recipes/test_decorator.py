@@ -12,9 +12,9 @@ import incumbent.blocking
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, LockTaken, Unsupported
 from incumbent.recipes import Lock, blocking, held_term, locked
 from incumbent.recipes.decorator import LockTarget
-from incumbent.sim.loop import simulate
 from tests.examples import ROOT, run, sections
 from tests.leadership.lab import Lab, cut
+from tests.sim.loop import simulate
 
 
 def test_calls_with_the_same_name_wait_for_each_other():

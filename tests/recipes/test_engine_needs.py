@@ -31,10 +31,10 @@ from incumbent.recipes.partitions.table import (
     partitions_bytes,
 )
 from incumbent.recipes.standby import Standby
-from incumbent.sim.loop import simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import Lab
 from tests.recipes.standby.replicas import Total
+from tests.sim.loop import simulate
 
 RECIPES = {
     "cache": lambda cluster: CacheRing(cluster, "x", node="a"),

@@ -12,9 +12,9 @@ from incumbent.engines.api import MEMBER_VALUE_BYTES_MAX, Waiting
 from incumbent.leadership.core.skip_times import ATTENTIVE_MAX
 from incumbent.leadership.state.member_value import CandidateInfo, member_value
 from incumbent.recipes import Lock
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, until
 from tests.recipes.crowd import KINDS, attempt, keep_trying, unexplained
+from tests.sim.loop import simulate
 
 TRIP_S = 0.01
 GIVING_UP = member_value("other", b"", CandidateInfo(gives_up=True))

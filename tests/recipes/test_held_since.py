@@ -8,8 +8,8 @@ from incumbent.errors import EngineUnavailable, NotAllowed
 from incumbent.leadership.campaign.leader_policy import PUBLISH_START_S
 from incumbent.leadership.reports.listing import read_summary
 from incumbent.recipes import Lock, Semaphore
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab
+from tests.sim.loop import simulate
 
 
 async def since_ms(lab, name="lock/x"):

@@ -9,8 +9,8 @@ from incumbent.errors import InvalidInput, NotOwner, OutcomeUnknown
 from incumbent.recipes.cache_ring import CacheRing, key_router
 from incumbent.recipes.cache_ring.key_router import KeyRouter
 from incumbent.recipes.cache_ring.slots import SlotNode, SlotView, encode_slots, plan
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import simulate
 
 KEYS = [b"key/%d" % number for number in range(40)]
 

@@ -10,8 +10,8 @@ import incumbent
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost
 from incumbent.leadership.reports.leader import Leader
 from incumbent.recipes.lock import Lock
-from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut
+from tests.sim.loop import Simulation, simulate
 
 
 def test_one_holds_it_at_a_time_in_order_and_tokens_rise() -> None:

@@ -16,8 +16,8 @@ from incumbent.leadership.support.turns import (
 )
 from incumbent.leadership.term import Term
 from incumbent.recipes import Lock, Semaphore
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend
+from tests.sim.loop import simulate
 
 
 class Distant:

@@ -13,8 +13,8 @@ from incumbent.errors import EngineUnavailable, InvalidInput, MemberGone, NotAll
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.reports.leader import UNKNOWN, Unknown
 from incumbent.recipes.membership import Membership, News, Peer, news_between
-from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import Simulation, simulate
 
 GROUP = "membership/m"
 

@@ -8,8 +8,8 @@ import pytest
 
 from incumbent.errors import InvalidInput, MemberGone, NotOwner
 from incumbent.recipes.partitions import Partitions
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import simulate
 
 ALL = range(12)
 

@@ -6,8 +6,8 @@ import pytest
 
 from incumbent.errors import IncarnationChanged, NotAllowed, SessionGone
 from incumbent.recipes import Membership
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, mend
+from tests.sim.loop import simulate
 
 pytestmark = pytest.mark.parametrize("error", [IncarnationChanged, NotAllowed])
 

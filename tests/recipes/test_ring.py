@@ -14,8 +14,8 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster
 from incumbent.recipes.ring import CELL, Ring
 from incumbent.recipes.view import View
-from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import Simulation, simulate
 
 KEYS = [b"%d" % number for number in range(40)]
 

@@ -13,8 +13,8 @@ from incumbent.leadership.reports import job_runs
 from incumbent.leadership.reports.scheduled import OUTCOME_CELL, SCHEDULE_CELL
 from incumbent.recipes import Missed, Schedule
 from incumbent.recipes.run_log import FIRST_READ_S, READ_AGAIN_S_MAX
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import simulate
 
 DAY_S = 86_400
 FIXTURE = Path(__file__).parents[1] / "leadership" / "reports" / "run-outcomes.json"

@@ -17,9 +17,9 @@ from incumbent.leadership.connect import Cluster
 from incumbent.leadership.term import Term
 from incumbent.recipes.schedule import CELL, Schedule, Work
 from incumbent.recipes.ticks import Mark, Missed, Tick, encode
-from incumbent.sim.loop import Simulation, simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import Simulation, simulate
 
 GROUP = "schedule/s"
 EPOCH_S = 1_795_000_000.0

@@ -7,9 +7,9 @@ import pytest
 
 from incumbent.recipes.schedule import Schedule
 from incumbent.recipes.ticks import Missed
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab, cut, mend, until
 from tests.recipes.test_schedule import GROUP, Diary, end
+from tests.sim.loop import simulate
 
 
 def in_simulation(story):

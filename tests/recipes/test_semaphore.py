@@ -12,9 +12,9 @@ from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, Ou
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.reports.leader import Leader
 from incumbent.recipes.semaphore import CELL, SLOTS_MAX, Semaphore
-from incumbent.sim.loop import Simulation, simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import Simulation, simulate
 
 QUEUE = "semaphore/s/queue"
 

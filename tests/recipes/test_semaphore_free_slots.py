@@ -19,10 +19,10 @@ from incumbent.errors import (
 )
 from incumbent.leadership.connect import Cluster
 from incumbent.recipes import Semaphore
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
 from tests.recipes.test_free_lock import TRIP_S, distant, plant
 from tests.recipes.test_semaphore import QUEUE, Floor
+from tests.sim.loop import simulate
 
 SOON_S = 40 * TRIP_S
 timeouts = pytest.mark.parametrize("timeout", [None, 0, 60])

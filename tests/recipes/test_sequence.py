@@ -11,9 +11,9 @@ from incumbent.errors import InvalidInput, LeadershipLost, OutcomeUnknown, Unsup
 from incumbent.recipes.leader_value import LeaderValue
 from incumbent.recipes.ring import Ring
 from incumbent.recipes.sequence import Sequence
-from incumbent.sim.loop import simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, mend
+from tests.sim.loop import simulate
 
 
 def as_leader(work):

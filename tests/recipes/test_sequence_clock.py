@@ -8,9 +8,9 @@ import pytest
 from incumbent.engines.api import CellWrite
 from incumbent.errors import Unsupported
 from incumbent.recipes.sequence import Sequence
-from incumbent.sim.loop import simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import Lab
+from tests.sim.loop import simulate
 
 CELL = "incumbent-sequence/ids"
 NOW_MS = 1_800_000_000_000

@@ -12,9 +12,9 @@ from incumbent.contrib.lifespan_task import LifespanTask
 from incumbent.leadership.campaign.work import LeaderWork
 from incumbent.leadership.term import notice_of
 from incumbent.recipes import Schedule
-from incumbent.sim.loop import simulate
 from tests.leadership.blocking.test_run_async import forever, running
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import simulate
 
 pytestmark = pytest.mark.timeout(60)
 

@@ -10,9 +10,9 @@ import pytest
 from incumbent.errors import InvalidInput, LeadershipLost, OutcomeUnknown
 from incumbent.leadership.connect import context_of
 from incumbent.run.once_per import CELL, OncePer, RunRecord
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab
 from tests.run.hosts import hosts_in
+from tests.sim.loop import simulate
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 MIDNIGHT = 20_000 * DAY

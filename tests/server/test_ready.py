@@ -7,8 +7,8 @@ import pytest
 from incumbent.errors import EngineUnavailable, NotAllowed
 from incumbent.server.board import Board
 from incumbent.server.terms import pages
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab, mend
+from tests.sim.loop import simulate
 
 
 @pytest.mark.parametrize(("error", "status"), [(NotAllowed, 503), (EngineUnavailable, 200)])

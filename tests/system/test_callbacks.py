@@ -26,10 +26,10 @@ from incumbent.recipes.partition_logs.frames import AnswerFailed, BodyRefused, P
 from incumbent.recipes.standby.check import check_state_machine
 from incumbent.recipes.standby.sequencer import Sequencer, outputs_of
 from incumbent.server.http import StatusServer
-from incumbent.sim.loop import simulate
 from incumbent.system import callbacks
 from tests.leadership.lab import Lab
 from tests.leadership.team import team
+from tests.sim.loop import simulate
 
 
 async def returns(value):

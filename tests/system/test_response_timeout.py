@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from incumbent.sim.loop import simulate
 from incumbent.system.response_timeout import TICKS, ResponseTimeout
+from tests.sim.loop import simulate
 
 
 @pytest.mark.parametrize("restart_s", [0, 2.1])

@@ -6,8 +6,8 @@ from functools import partial
 
 import pytest
 
-from incumbent.sim.loop import simulate
 from incumbent.system.timers import Timeout, Timers
+from tests.sim.loop import simulate
 
 WHO = ContextVar("who", default="")
 

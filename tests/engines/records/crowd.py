@@ -6,8 +6,8 @@ from contextlib import aclosing
 from typing import NamedTuple
 
 from incumbent.engines.api import Waiting
-from incumbent.sim.loop import simulate
 from tests.engines.records.store import SimStore, World
+from tests.sim.loop import simulate
 
 WORK_S = 0.001
 CPU_S = 0.0005

@@ -33,8 +33,8 @@ from incumbent.errors import (
     VersionConflict,
     WatchLost,
 )
-from incumbent.sim.loop import simulate
 from tests.engines.records.store import World
+from tests.sim.loop import simulate
 
 TTL_S = 1.0
 PPM_MAX = 1000

@@ -9,10 +9,10 @@ import pytest
 
 from incumbent.engines.api import Waiting
 from incumbent.engines.wakeups import SECOND_S
-from incumbent.sim.loop import simulate
 from tests.engines.records.crowd import compete
 from tests.engines.records.store import World
 from tests.engines.records.test_engine import simulated
+from tests.sim.loop import simulate
 
 
 async def take_turns(world, clients, work_s, turns=200):

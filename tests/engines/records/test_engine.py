@@ -26,9 +26,9 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.leadership.support.environment import Environment
-from incumbent.sim.loop import simulate
 from tests.engines.leading import lead
 from tests.engines.records.store import Server, World
+from tests.sim.loop import simulate
 
 WRITE = [CellWrite("c", b"v", None)]
 

@@ -7,10 +7,10 @@ from contextlib import asynccontextmanager
 import pytest
 
 from incumbent.engines.records import engine as record_engine
-from incumbent.sim.loop import simulate
 from incumbent.testing import CHECKS, run_check
 from tests.engines.records.simulation import run
 from tests.engines.records.store import World
+from tests.sim.loop import simulate
 
 
 def run_seeds(seeds):

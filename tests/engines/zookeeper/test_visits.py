@@ -14,7 +14,7 @@ from incumbent.engines.zookeeper.hosts import ZooKeeperHosts
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.session_requests import SessionRequests
 from incumbent.errors import EngineUnavailable, ProtocolViolation
-from incumbent.sim.loop import simulate
+from tests.sim.loop import simulate
 
 REFERENCE = ZooKeeperReference(
     "/incumbent", "/incumbent/s", 7, b"secret", 5.0, 0.0, 5000, (("127.0.0.1", 1), ("127.0.0.1", 2))

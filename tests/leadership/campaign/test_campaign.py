@@ -22,8 +22,8 @@ from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.reasons import Reason, State
 from incumbent.leadership.term import Term
 from incumbent.recipes import Lock
-from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
+from tests.sim.loop import Simulation, simulate
 
 STEPS = 40
 """More loop iterations than any story here takes to get where it goes; the stories check that."""

@@ -10,10 +10,10 @@ from incumbent import Preference
 from incumbent.engines.api import Waiting
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.operations import OBEY_S
-from incumbent.sim.loop import simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import cut, mend, until
 from tests.leadership.team import team
+from tests.sim.loop import simulate
 
 pytestmark = pytest.mark.slow
 

@@ -11,8 +11,8 @@ from incumbent.leadership.campaign.monitor import LOOK_AGAIN_S_MIN
 from incumbent.leadership.core.skip_times import ATTENTIVE_MAX
 from incumbent.leadership.support.free_locks import LOOK_S, RESPONSE_S_MAX, UNWATCHED_S, WATCHED_AFTER_S
 from incumbent.recipes import Lock, Semaphore
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab, cut, mend, until
+from tests.sim.loop import simulate
 
 TTL_S = 600  # no renewal adds to the counts
 LOCK = "lock/x"

@@ -13,9 +13,9 @@ from incumbent.leadership.events import EventKind
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.results import Handover, ResultCode
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
 from tests.leadership.team import Team, team
+from tests.sim.loop import Simulation, simulate
 
 TRIP_S = 0.01
 

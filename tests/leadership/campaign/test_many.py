@@ -8,10 +8,10 @@ import pytest
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation, simulate
 from incumbent.system.backoff import BACKOFF_MAX_S
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
+from tests.sim.loop import Simulation, simulate
 
 SEEDS = 1000
 BOUND_S = TTL_S + RELEASE_DELAY_S + BACKOFF_MAX_S

@@ -7,9 +7,9 @@ import pytest
 from incumbent.leadership.election import BEGIN_S_MAX
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.results import ResultCode
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import cut, mend, until
 from tests.leadership.team import team
+from tests.sim.loop import simulate
 
 
 async def has_effect(election, verb):

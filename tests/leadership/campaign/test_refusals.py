@@ -19,10 +19,10 @@ from incumbent.leadership.reasons import Reason
 from incumbent.leadership.reports.leader import Leader
 from incumbent.leadership.support.engine_status import LASTING_S, TOLD_AGAIN_S, EngineStatus
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation, simulate
 from incumbent.system.clock import BoottimeClock
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
+from tests.sim.loop import Simulation, simulate
 
 
 def refuse(engine: StrangerEngine, error: Exception, *methods: str) -> None:

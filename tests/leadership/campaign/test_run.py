@@ -7,8 +7,8 @@ import pytest
 from incumbent.errors import InvalidInput, LeadershipLost, LeaseTooShort
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
+from tests.sim.loop import Simulation, simulate
 
 
 class Fault(Exception):

@@ -15,9 +15,9 @@ from incumbent.ports import report_retry
 from incumbent.recipes.lock import Lock
 from incumbent.recipes.membership import Membership
 from incumbent.recipes.semaphore import Semaphore
-from incumbent.sim.loop import simulate
 from tests.engines.stranger import StrangerEngine, StrangerStore
 from tests.leadership.lab import Lab, mend
+from tests.sim.loop import simulate
 
 
 async def enter(block, timeout=None):

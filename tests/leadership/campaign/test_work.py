@@ -13,8 +13,8 @@ import pytest
 
 import incumbent
 from incumbent.errors import InvalidInput
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import simulate
 from tests.surroundings import programs
 
 WITH_UVLOOP = (*programs.CORE, "uvloop==0.24.0")

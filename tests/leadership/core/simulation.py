@@ -23,9 +23,9 @@ from incumbent import recipes
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown, Overloaded
 from incumbent.leadership.core.idle_work import IdleWork
 from incumbent.recipes import Lock
-from incumbent.sim.loop import SimDeadlines, simulate
 from tests.leadership.lab import TTL_S, Lab, PromotableEngine
 from tests.leadership.simulated_client import client_of, watching_hosts
+from tests.sim.loop import SimDeadlines, simulate
 
 GROUP = "lock/e"
 NAMES = "abcc"  # two hosts share a name

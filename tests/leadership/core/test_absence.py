@@ -10,9 +10,9 @@ from incumbent.engines.api import Waiting
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown
 from incumbent.leadership.core.skip_times import ABSENT_S, ATTENTIVE_MAX, LOOK_S_EACH, NEW_S, STALL_S
 from incumbent.recipes import Lock, Semaphore
-from incumbent.sim.loop import simulate
 from tests.engines.stranger import SkippingStranger, StrangerEngine
 from tests.leadership.lab import Lab, until
+from tests.sim.loop import simulate
 
 TTL_S = 30.0
 FREE_WITHIN_S = 3.0

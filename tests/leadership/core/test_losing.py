@@ -20,9 +20,9 @@ from incumbent.leadership.connect import Cluster
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.reasons import Reason, State
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation, simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import NS, TTL_S, Lab, cut, lead_until_lost, mend, until
+from tests.sim.loop import Simulation, simulate
 
 
 def lose(

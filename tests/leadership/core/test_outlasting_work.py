@@ -9,8 +9,8 @@ from incumbent import Reason
 from incumbent.errors import LeadershipLost, Unsupported
 from incumbent.leadership.connect import DRAIN_S_MAX
 from incumbent.recipes import Lock, Membership
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, PromotableEngine, cut, mend, until
+from tests.sim.loop import simulate
 
 LONG_S = 20 * TTL_S
 

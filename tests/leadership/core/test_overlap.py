@@ -9,9 +9,9 @@ import pytest
 from incumbent.errors import EngineUnavailable, LeadershipLost, OutcomeUnknown, Overloaded
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.events import EventKind
-from incumbent.sim.loop import Simulation, simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, until
+from tests.sim.loop import Simulation, simulate
 
 HOSTS = 4
 STORY_S = 60 * TTL_S

@@ -15,9 +15,9 @@ from incumbent.leadership.core.release import ReleaseReason, release
 from incumbent.leadership.core.workers import Workers
 from incumbent.recipes import Lock
 from incumbent.run.supervisor import Supervisor
-from incumbent.sim.loop import simulate
 from tests.leadership.core import simulation
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import simulate
 
 SAMPLE = range(6, 16)
 

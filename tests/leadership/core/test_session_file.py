@@ -17,11 +17,11 @@ from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, Se
 from incumbent.guardian.saved_sessions import FILE_BYTES_MAX, SESSIONS_MAX, Origin, Page, SavedSession
 from incumbent.leadership.core import session_file as resume
 from incumbent.leadership.core.session_file import SessionFile
-from incumbent.sim.loop import Simulation, simulate
 from incumbent.system.process_lock import ProcessLock
 from tests.engines.stranger import REF_PREFIX
 from tests.fencing.forking import in_a_child
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import Simulation, simulate
 
 pytestmark = pytest.mark.linux
 

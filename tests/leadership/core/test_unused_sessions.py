@@ -8,8 +8,8 @@ import pytest
 from incumbent import LeadershipLost
 from incumbent.leadership.core.pool import UNUSED_S_MAX
 from incumbent.recipes import Lock, Membership
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab, until
+from tests.sim.loop import simulate
 
 
 async def take(cluster, timeout=None):

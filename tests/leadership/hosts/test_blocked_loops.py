@@ -11,12 +11,12 @@ from incumbent import LockTaken, Reason
 from incumbent.leadership.core.idle_work import IdleWork
 from incumbent.leadership.core.workers import Workers
 from incumbent.recipes import Missed, blocking
-from incumbent.sim.loop import simulate
 from incumbent.system.loop_ping import DELAYS_MAX
 from incumbent.system.portal import LOOK_S
 from tests.leadership.core.simulation import HostLoops, acquired
 from tests.leadership.lab import TTL_S, Lab, until
 from tests.leadership.simulated_client import client_of, watching_hosts
+from tests.sim.loop import simulate
 
 LATEST_S = TTL_S + 2 * LOOK_S + 0.1
 HANG_S = 10 * TTL_S

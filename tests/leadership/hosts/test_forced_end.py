@@ -24,10 +24,10 @@ from incumbent.leadership.hosts.options import OnStuck
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation, simulate
 from incumbent.system import native
 from tests.leadership.hosts.test_real_time import run_script
 from tests.leadership.lab import NS, TTL_S, Lab, cut, mend, until
+from tests.sim.loop import Simulation, simulate
 
 GRACE_S = 1.0
 FREE_THREADED = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))

@@ -15,9 +15,9 @@ from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import Tasks
 from incumbent.leadership.term import Term
-from incumbent.sim.loop import Simulation, simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
+from tests.sim.loop import Simulation, simulate
 
 
 class Fault(Exception):

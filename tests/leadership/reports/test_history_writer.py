@@ -7,8 +7,8 @@ from incumbent.errors import EngineUnavailable
 from incumbent.leadership.reports.history_writer import GATHER_S, LAST_WORDS_S
 from incumbent.leadership.state import history
 from incumbent.leadership.state.history import HISTORY_CELL, RECORDS_MAX, Record
-from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import Lab
+from tests.sim.loop import Simulation, simulate
 
 
 def records_of(lab: Lab, election: str = "e") -> tuple[Record, ...]:

@@ -23,11 +23,11 @@ from incumbent.leadership.state.history import (
     with_end,
     with_start,
 )
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import until
 from tests.leadership.team import team
 from tests.run.hosts import hosts_in, until_written
 from tests.run.hosts import until as wait_until
+from tests.sim.loop import simulate
 
 MINUTE = 60_000
 

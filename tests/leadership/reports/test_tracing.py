@@ -13,9 +13,9 @@ from opentelemetry.sdk.trace.sampling import ParentBased
 
 import incumbent
 from incumbent.leadership.reports import instruments, tracing
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab
 from tests.releases.processes import until
+from tests.sim.loop import simulate
 
 
 @pytest.fixture

@@ -12,7 +12,6 @@ from incumbent.recipes import KeyRouter, ShardedClient, node_addresses
 from incumbent.recipes.cache_ring.slots import SLOTS, SlotNode, SlotOwner, SlotView, encode_slots
 from incumbent.recipes.node_addresses import ALONE_S, LEARNED_MAX, NodeAddresses, NodeTrust
 from incumbent.recipes.partition_logs import PartitionClient
-from incumbent.sim.loop import simulate
 from tests.recipes.clients.installations import (
     PARTITIONS,
     SHARDS,
@@ -25,6 +24,7 @@ from tests.recipes.clients.installations import (
     running,
     until,
 )
+from tests.sim.loop import simulate
 
 IGNORED = "belongs to another installation"
 

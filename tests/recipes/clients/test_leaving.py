@@ -7,10 +7,10 @@ import pytest
 
 from incumbent.errors import NotOwner
 from incumbent.recipes import CacheRing, Partitions, Ring
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab, until
 from tests.recipes.clients import installations
 from tests.recipes.clients.installations import SHARDS, EngineService, Log, Shards, running
+from tests.sim.loop import simulate
 
 SLOW_S = 0.5
 

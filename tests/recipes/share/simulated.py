@@ -10,8 +10,8 @@ from itertools import pairwise
 
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
 from incumbent.recipes import Share
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.sim.loop import simulate
 
 STEP_S = 0.25
 

@@ -10,9 +10,9 @@ import pytest
 
 from incumbent.errors import InvalidInput, LeadershipLost, LockTaken
 from incumbent.recipes import Share
-from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, cut, mend, until
 from tests.recipes.share.simulated import numbered, team_of, under_partitions
+from tests.sim.loop import simulate
 
 KEYS = numbered(0, 12)
 

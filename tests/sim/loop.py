@@ -195,7 +195,7 @@ class Simulation:
         """Let time pass while the loop is blocked. Deadlines are still called in time, as by another thread."""
         end_ns = self.clock.now_ns() + math.ceil(seconds * NS_PER_S)
         while True:
-            due = [t[0] for alarm in self._alarms for t in alarm._timers.values() if t[0] <= end_ns]  # noqa: SLF001
+            due = [t[0] for alarm in self._alarms for t in alarm._timers.values() if t[0] <= end_ns]
             if not due:
                 break
             self.clock.move_to(min(due))
