@@ -26,7 +26,7 @@ class Finding(NamedTuple):
 class Seeds:
     """Random worlds, from seed 0 on: at most `budget` of them."""
 
-    reads: ClassVar = "src"  # what it rests on, beside the source
+    reads: ClassVar = ()  # the files and folders that it depends on, besides the source
 
     budget: int = 100
     nodes: int = 3
@@ -59,13 +59,13 @@ class Seeds:
 class Explorer:
     """Search the worlds of three voters breadth first, up to this number."""
 
-    reads: ClassVar = "src"
+    reads: ClassVar = ("tests/sim/explore.py", "tests/sim/explorer")
 
     states: int = 20_000
 
     @property
     def command(self) -> Command:
-        return ("incumbent.sim.explore", "--states", str(self.states))
+        return ("tests.sim.explore", "--states", str(self.states))
 
     def finding(self, output: str) -> Finding:
         *way, violation = output.strip().splitlines()
@@ -76,11 +76,11 @@ class Explorer:
 class Stories:
     """All stories of tests/stories. One with another trace is enough."""
 
-    reads: ClassVar = "tests/stories"
+    reads: ClassVar = ("tests/sim/stories", "tests/stories")
 
     @property
     def command(self) -> Command:
-        return ("incumbent.sim.stories",)
+        return ("tests.sim.stories",)
 
     def finding(self, output: str) -> Finding:
         told = re.search(r"^(?:--- )?tests/stories/([\w/-]+)\.story", output, flags=re.MULTILINE)
@@ -91,7 +91,7 @@ class Stories:
 class Suite:
     """Tests by node id; one that fails is enough."""
 
-    reads: ClassVar = "tests"
+    reads: ClassVar = ("tests",)
 
     ids: tuple[str, ...]
 
@@ -111,7 +111,7 @@ class Suite:
 class Scenario:
     """A scenario on real servers. Any other failure than the expected one, such as a server's, kills nothing."""
 
-    reads: ClassVar = "tests"
+    reads: ClassVar = ("tests",)
 
     case: str  # TOPOLOGY-SCENARIO
     failure: str  # a regular expression for the message of ScenarioFailed

@@ -41,16 +41,17 @@ class Results:
 
     def _key(self, of: Mutant | Killer) -> str:
         killers = of.killers if isinstance(of, Mutant) else (of,)
-        parts = sorted({"src", *(killer.reads for killer in killers)})
+        parts = sorted({"src", *(part for killer in killers for part in killer.reads)})
         rests_on = "".join(self._digest(part) for part in parts)
         return hashlib.sha256(f"{of!r} {rests_on}".encode()).hexdigest()
 
     def _digest(self, part: str) -> str:
-        """Of everything below a directory of the tree."""
+        """Of a file in the tree, or of everything below a directory."""
         if part not in self._digests:
             digest = hashlib.sha256()
+            top = self._tree / part
             for path in sorted(
-                p for p in (self._tree / part).rglob("*") if p.is_file() and "__pycache__" not in p.parts
+                p for p in (top, *top.rglob("*")) if p.is_file() and "__pycache__" not in p.parts
             ):
                 digest.update(f"{path.relative_to(self._tree)}\0".encode() + path.read_bytes() + b"\0")
             self._digests[part] = digest.hexdigest()

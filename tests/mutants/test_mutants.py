@@ -25,6 +25,7 @@ from tests.mutants.laboratory import (
     try_to_kill,
 )
 from tests.mutants.mutant import SCENARIOS, Explorer, Finding, Mutant, Scenario, Seeds, Stories, suite
+from tests.mutants.results import Results
 
 SLICE = MUTANTS[::6]
 """So many are killed by a test here; the others by `make mutants`."""
@@ -188,6 +189,26 @@ def test_a_survivor_makes_the_command_fail(monkeypatch: pytest.MonkeyPatch, caps
     again = capsys.readouterr()
     assert json.loads(again.out)[0]["fate"] == "killed"
     assert again.err == ""
+
+
+@pytest.mark.parametrize(
+    ("killer", "changed"),
+    [
+        (Explorer(), "tests/sim/explore.py"),
+        (Explorer(), "tests/sim/explorer/search.py"),
+        (Stories(), "tests/sim/stories/runner.py"),
+        (Stories(), "tests/stories/new.story"),
+    ],
+)
+def test_a_result_is_discarded_when_its_tool_changes(tmp_path, killer, changed):
+    stored = tmp_path / "mutants.json"
+    file = tmp_path / changed
+    file.parent.mkdir(parents=True)
+    file.write_text("before")
+    Results(stored, tmp_path).put(killer, {})
+    assert Results(stored, tmp_path).get(killer) == {}
+    file.write_text("after")
+    assert Results(stored, tmp_path).get(killer) is None
 
 
 def test_a_red_seed_is_told_with_what_it_says() -> None:

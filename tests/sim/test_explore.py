@@ -20,12 +20,12 @@ from incumbent.consensus.zab.messages import AckEpoch, NewEpoch
 from incumbent.consensus.zab.state import ZabState
 from incumbent.errors import InvalidInput
 from incumbent.ids import Index, NodeId, Term
-from incumbent.sim.explore import main
-from incumbent.sim.explorer.frozen import MESSAGE_FIXED, PROGRESS_FIXED, STATE_FIXED, digest
-from incumbent.sim.explorer.protocols import EXPLORED
-from incumbent.sim.explorer.search import explore, follow
-from incumbent.sim.explorer.voter import NAMES, ExplorerVoter, VoterTable
-from incumbent.sim.explorer.world import Budget, Worlds
+from tests.sim.explore import main
+from tests.sim.explorer.frozen import MESSAGE_FIXED, PROGRESS_FIXED, STATE_FIXED, digest
+from tests.sim.explorer.protocols import EXPLORED
+from tests.sim.explorer.search import explore, follow
+from tests.sim.explorer.voter import NAMES, ExplorerVoter, VoterTable
+from tests.sim.explorer.world import Budget, Worlds
 
 SMALL = Budget(terms=1, proposals=0, crashes=0, campaigns=1)
 RAFT = EXPLORED["raft"]

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from incumbent.errors import InvariantViolated
-from incumbent.sim import soak as soaking
 from incumbent.sim.chaos import KINDS_MIN, Chaos
 from incumbent.sim.command import main
 from incumbent.sim.network import MS
@@ -22,6 +21,7 @@ from incumbent.sim.shrink import shrink
 from incumbent.sim.survey import Summary, from_json, run_batch, survey, to_json
 from incumbent.sim.topology import Topology
 from incumbent.sim.world import SimWorld, WorldConfig
+from tests.sim import soak as soaking
 
 ROOT = Path(__file__).parents[2]
 SLICE = 480
@@ -235,13 +235,13 @@ def test_results_of_a_soak_belong_to_all_code_that_its_gear_runs(tmp_path: Path)
     """Also to the modules that only a run with a standby loads."""
     code = """
 import sys
-from incumbent.sim import soak
+from tests.sim import soak
 known = soak.source_hash
 soak.source_hash = lambda: print("incumbent.recipes.standby.standby" in sys.modules) or known()
 soak.main(["--gear", "standby", "--seeds", "0", "--dir", sys.argv[1]])
 """
     done = subprocess.run(
-        [sys.executable, "-c", code, str(tmp_path)], capture_output=True, text=True, check=True
+        [sys.executable, "-c", code, str(tmp_path)], cwd=ROOT, capture_output=True, text=True, check=True
     )
     assert done.stdout.startswith("True")
 

@@ -12,12 +12,12 @@ from incumbent.consensus.paxos.notes import PaxosNote
 from incumbent.consensus.zab.notes import ZabNote
 from incumbent.errors import InvalidInput, InvariantViolated
 from incumbent.ids import Index, NodeId, Term
-from incumbent.sim.stories import commands
-from incumbent.sim.stories.cluster import StoryCluster
-from incumbent.sim.stories.command import main
-from incumbent.sim.stories.commands import COMMANDS
-from incumbent.sim.stories.runner import difference, retell
-from incumbent.sim.stories.words import KINDS
+from tests.sim.stories import commands
+from tests.sim.stories.cluster import StoryCluster
+from tests.sim.stories.command import main
+from tests.sim.stories.commands import COMMANDS
+from tests.sim.stories.runner import difference, retell
+from tests.sim.stories.words import KINDS
 
 ROOT = Path(__file__).parent.parent.parent
 STORIES = sorted((ROOT / "tests" / "stories").rglob("*.story"))
@@ -43,7 +43,7 @@ def fits_all(path: Path) -> bool:
 def test_a_story_is_told_as_it_is_written(path: Path) -> None:
     name = str(path.relative_to(ROOT))
     found = difference(name, path.read_text(encoding="utf-8"))
-    rewrite = f"python -m incumbent.sim.stories --rewrite {name}"
+    rewrite = f"python -m tests.sim.stories --rewrite {name}"
     assert not found, f"\n{found}\nif this is right: {rewrite}"
 
 
@@ -229,7 +229,7 @@ def test_a_broken_promise_stops_the_story(plant: Callable[[StoryCluster], None],
 def test_a_broken_promise_is_never_written_down(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("incumbent.sim.stories.promises.majority", lambda half: 99)
+    monkeypatch.setattr("tests.sim.stories.promises.majority", lambda half: 99)
     path = tmp_path / "small.story"
     path.write_text(SMALL)
     assert main(["--rewrite", str(path)]) == 1

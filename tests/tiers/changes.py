@@ -6,7 +6,7 @@ from functools import cache
 from importlib import import_module
 from pathlib import PurePosixPath
 
-from tests.mutants.mutant import SCENARIOS, Scenario, Stories, Suite
+from tests.mutants.mutant import SCENARIOS, Scenario, Seeds, Suite
 from tests.servers.packages import ROOT
 from tests.tiers.engines import WORDS, imports_of
 
@@ -57,10 +57,10 @@ def paths_of(mutant):
     for killer in mutant.killers:
         if isinstance(killer, Suite):
             yield from (test.partition("::")[0] for test in killer.ids)
-        elif isinstance(killer, Stories):
-            yield killer.reads
-        elif not isinstance(killer, Scenario):  # see `touches_scenario`
+        elif isinstance(killer, Seeds):
             yield "src/incumbent/sim"
+        elif not isinstance(killer, Scenario):  # see `touches_scenario`
+            yield from killer.reads
 
 
 def touches_mutant(changed, mutant):

@@ -6,5 +6,6 @@ To add a protocol:
 1. Create a package whose `protocol.py` defines `PROTOCOL`, a `ConsensusProtocol`, and register it in `protocols`.
 2. Run ``incumbent simulate --protocol NAME --seeds 1000``. The simulator corrupts the `chunk` field of messages, so use
    that name for the bytes of a snapshot.
-3. Declare what each message promises in `sim.explorer.protocols`, and run ``make explore ARGS="--protocol NAME"``.
+3. Declare what each message promises in ``tests/sim/explorer/protocols.py``, and run
+   ``make explore ARGS="--protocol NAME"``.
 """

@@ -11,10 +11,10 @@ from incumbent.consensus.paxos.values import write_tag
 from incumbent.consensus.protocols import protocol_named
 from incumbent.errors import InvalidInput
 from incumbent.ids import DEFAULT_PROTOCOL, Index, NodeId, Term
-from incumbent.sim.stories import words
-from incumbent.sim.stories.arguments import Arguments, duration_ns, number, pairs
-from incumbent.sim.stories.cluster import StoryCluster
-from incumbent.sim.stories.node import StoryNode, StorySetup
+from tests.sim.stories import words
+from tests.sim.stories.arguments import Arguments, duration_ns, number, pairs
+from tests.sim.stories.cluster import StoryCluster
+from tests.sim.stories.node import StoryNode, StorySetup
 
 SECTIONS: Final = ("protocol", "learners", "witnesses", "logs", "terms", "priorities", "limits", "timing")
 

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from incumbent.consensus.api import Message, Role
 from incumbent.errors import invariant
 from incumbent.ids import DEFAULT_PROTOCOL
-from incumbent.sim.explorer.protocols import EXPLORED
-from incumbent.sim.explorer.voter import (
+from tests.sim.explorer.protocols import EXPLORED
+from tests.sim.explorer.voter import (
     ASK,
     BEAT,
     CAMPAIGN,

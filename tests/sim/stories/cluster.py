@@ -14,9 +14,9 @@ from incumbent.consensus.raft.messages import Heartbeat, HeartbeatReply
 from incumbent.consensus.zab.messages import LeaderPing, PingAnswer
 from incumbent.errors import InvalidInput, invariant
 from incumbent.ids import NodeId, RequestId
-from incumbent.sim.stories import words
-from incumbent.sim.stories.node import StoryNode, StorySetup, TracePart
-from incumbent.sim.stories.promises import Promises
+from tests.sim.stories import words
+from tests.sim.stories.node import StoryNode, StorySetup, TracePart
+from tests.sim.stories.promises import Promises
 
 START_NS: Final = 1_000_000_000_000  # not 0, as on a host that has been running for a while
 ROUTINE: Final = (Heartbeat, HeartbeatReply, Alive, AliveReply, LeaderPing, PingAnswer)

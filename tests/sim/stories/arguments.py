@@ -9,8 +9,8 @@ import msgspec
 
 from incumbent.errors import InvalidInput
 from incumbent.ids import NodeId
-from incumbent.sim.stories.cluster import Selection
-from incumbent.sim.stories.words import KINDS, MS
+from tests.sim.stories.cluster import Selection
+from tests.sim.stories.words import KINDS, MS
 
 UNITS_NS: Final = {"ms": MS, "s": 1000 * MS}
 

@@ -29,8 +29,8 @@ from incumbent.consensus.api import (
 from incumbent.consensus.leader_log.replica import LogReplica
 from incumbent.errors import invariant
 from incumbent.ids import Index, NodeId, RequestId
-from incumbent.sim.explorer.frozen import NOW_NS, digest, forget_time, timeless
-from incumbent.sim.explorer.protocols import ExploredProtocol
+from tests.sim.explorer.frozen import NOW_NS, digest, forget_time, timeless
+from tests.sim.explorer.protocols import ExploredProtocol
 
 NAMES: Final = tuple(NodeId(name) for name in "abc")
 PERMUTATIONS: Final = tuple(permutations(range(len(NAMES))))
@@ -236,7 +236,7 @@ class FrozenVoter:
         self.renamed: Final[list[int]] = [-1] * len(PERMUTATIONS)  # see `VoterTable.renamed`
 
     def thaw(self) -> ExplorerVoter:
-        voter = pickle.loads(self._blob)  # noqa: S301 - these bytes never left this process
+        voter = pickle.loads(self._blob)  # these bytes never left this process
         assert isinstance(voter, ExplorerVoter)
         return voter
 

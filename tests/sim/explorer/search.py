@@ -7,7 +7,7 @@ from itertools import islice
 
 from incumbent.errors import InvalidInput, InvariantViolated
 from incumbent.ids import DEFAULT_PROTOCOL
-from incumbent.sim.explorer.world import Budget, World, Worlds
+from tests.sim.explorer.world import Budget, World, Worlds
 
 
 @dataclass(slots=True)

@@ -16,10 +16,10 @@ from incumbent.consensus.api import (
 )
 from incumbent.errors import InvalidInput
 from incumbent.ids import Index, NodeId
-from incumbent.sim.stories import setup as casting
-from incumbent.sim.stories import words
-from incumbent.sim.stories.arguments import Arguments
-from incumbent.sim.stories.cluster import StoryCluster
+from tests.sim.stories import setup as casting
+from tests.sim.stories import words
+from tests.sim.stories.arguments import Arguments
+from tests.sim.stories.cluster import StoryCluster
 
 
 class CommandSpec(NamedTuple):

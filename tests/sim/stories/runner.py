@@ -2,9 +2,9 @@
 
 from difflib import unified_diff
 
-from incumbent.sim.stories.cluster import StoryCluster
-from incumbent.sim.stories.commands import perform
-from incumbent.sim.stories.language import parse
+from tests.sim.stories.cluster import StoryCluster
+from tests.sim.stories.commands import perform
+from tests.sim.stories.language import parse
 
 
 def retell(name: str, text: str) -> str:

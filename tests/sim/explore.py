@@ -1,4 +1,4 @@
-"""``python -m incumbent.sim.explore``: try every order of events with three voters, breadth first, within some limits.
+"""``python -m tests.sim.explore``: try every order of events with three voters, breadth first, within some limits.
 
 The voters run the real core of one protocol. There is no time: any voter may campaign at any moment, also while it hears a leader, so more
 can happen than with any real timing. A crash may come before a record is written, before its messages are sent, and before
@@ -13,9 +13,9 @@ import sys
 from dataclasses import fields
 
 from incumbent.ids import DEFAULT_PROTOCOL
-from incumbent.sim.explorer.protocols import EXPLORED
-from incumbent.sim.explorer.search import ExplorationResult, explore, follow
-from incumbent.sim.explorer.world import Budget
+from tests.sim.explorer.protocols import EXPLORED
+from tests.sim.explorer.search import ExplorationResult, explore, follow
+from tests.sim.explorer.world import Budget
 
 STATES_DEFAULT = 1_000_000
 
@@ -36,7 +36,7 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m incumbent.sim.explore", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.sim.explore", description=__doc__)
     parser.add_argument(
         "--protocol", choices=EXPLORED, default=DEFAULT_PROTOCOL, help=f"({DEFAULT_PROTOCOL})"
     )

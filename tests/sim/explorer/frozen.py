@@ -18,7 +18,7 @@ from incumbent.consensus.api import Envelope, Message, ReplicaLimits, Timing
 from incumbent.consensus.leader_log.replica import LogReplica
 from incumbent.consensus.log import Log
 from incumbent.consensus.paxos.slots import Slots
-from incumbent.sim.explorer.protocols import ExploredProtocol
+from tests.sim.explorer.protocols import ExploredProtocol
 
 NOW_NS: Final = 1_000_000_000_000
 LATER_NS: Final = NOW_NS + 1

@@ -8,7 +8,7 @@ from incumbent.consensus.paxos.slots import Slots
 from incumbent.consensus.quorum import majority
 from incumbent.errors import invariant
 from incumbent.ids import Index, NodeId, Term
-from incumbent.sim.stories.node import StoryNode
+from tests.sim.stories.node import StoryNode
 
 
 class Promises:

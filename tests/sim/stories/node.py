@@ -22,7 +22,7 @@ from incumbent.consensus.protocols import protocol_named
 from incumbent.errors import invariant
 from incumbent.ids import NodeId
 from incumbent.sim.disk import SimDisk
-from incumbent.sim.stories import words
+from tests.sim.stories import words
 
 READIES_MAX: Final = 100
 """After one event. A replica that needs more is going in circles."""

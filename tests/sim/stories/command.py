@@ -1,4 +1,4 @@
-"""``python -m incumbent.sim.stories``: run stories, and show or write the differences to their expected traces."""
+"""``python -m tests.sim.stories``: run stories, and show or write the differences to their expected traces."""
 
 import argparse
 import sys
@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.errors import InvalidInput
-from incumbent.sim import stories
-from incumbent.sim.stories.commands import COMMANDS
-from incumbent.sim.stories.runner import difference, retell
+from tests.sim import stories
+from tests.sim.stories.commands import COMMANDS
+from tests.sim.stories.runner import difference, retell
 
 STORIES: Final = Path("tests/stories")
 
@@ -17,7 +17,7 @@ def main(arguments: list[str] | None = None) -> int:
     """Returns the exit code: 0 if all traces are as expected or were rewritten, 1 if not, 2 if there are no stories."""
     language = "\n".join(f"  {command.usage}\n      {command.meaning}" for command in COMMANDS.values())
     parser = argparse.ArgumentParser(
-        prog="python -m incumbent.sim.stories",
+        prog="python -m tests.sim.stories",
         description=stories.__doc__,
         epilog=f"commands of a story:\n{language}",
         formatter_class=argparse.RawDescriptionHelpFormatter,

@@ -1,4 +1,4 @@
-"""``python -m incumbent.sim.soak``: run very many seeds, in chunks that can be interrupted and resumed.
+"""``python -m tests.sim.soak``: run very many seeds, in chunks that can be interrupted and resumed.
 
 Each chunk is stored with a hash of the source. After a change of the source the soak begins again, so a clean result is
 always one of the present code.
@@ -72,7 +72,7 @@ def soak(directory: Path, seeds: int, *, jobs: int, events: int, gear: Gear, pro
 
 
 def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(prog="python -m incumbent.sim.soak", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.sim.soak", description=__doc__)
     parser.add_argument("--seeds", type=int, default=SEEDS_DEFAULT, help=f"number of seeds ({SEEDS_DEFAULT})")
     parser.add_argument(
         "--gear", type=Gear, choices=tuple(Gear), default=Gear.FAST, help="as for incumbent simulate (fast)"

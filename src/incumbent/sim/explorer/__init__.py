@@ -1,1 +1,0 @@
-"""All worlds that three voters of the real core can reach, searched breadth first. See `incumbent.sim.explore`."""
