@@ -44,7 +44,7 @@ class Seeds:
             "--gear",
             self.gear,
         )
-        return ("incumbent.sim", *numbers, "--fail-fast", "--no-shrink", "--json")
+        return ("incumbent", "simulate", *numbers, "--fail-fast", "--no-shrink", "--json")
 
     def finding(self, output: str) -> Finding:
         """The first violation. Not every one is a predicate's: the mutant may simply have raised."""

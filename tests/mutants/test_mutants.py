@@ -213,7 +213,7 @@ def test_a_result_is_discarded_when_its_tool_changes(tmp_path, killer, changed):
 
 def test_a_red_seed_is_told_with_what_it_says() -> None:
     red = {
-        "replay": "python -m incumbent.sim --seed 7 --nodes 3",
+        "replay": "incumbent simulate --seed 7 --nodes 3",
         "what": "InvariantViolated: P51 [voter=1]\nand more",
     }
     finding = Seeds().finding(json.dumps({"violation_list": [red]}))

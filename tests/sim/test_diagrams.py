@@ -5,8 +5,8 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
+from incumbent.cli import main
 from incumbent.consensus.protocols import PROTOCOLS
-from incumbent.sim.command import main
 from incumbent.sim.run_config import RunConfig
 from incumbent.sim.sequence import MarkKind, diagram_of_run, lesson
 
@@ -14,7 +14,7 @@ PICTURE = Path(__file__).parent.parent.parent / "docs/cluster/protocols.svg"
 
 
 def test_the_picture_of_the_documentation_is_what_happens(tmp_path: Path) -> None:
-    assert main(["--compare", str(tmp_path / "new.svg")]) == 0
+    assert main(["simulate", "--compare", str(tmp_path / "new.svg")]) == 0
     new = (tmp_path / "new.svg").read_text()
     assert new == PICTURE.read_text(), (
         "if this is right: incumbent simulate --compare docs/cluster/protocols.svg"
@@ -46,7 +46,7 @@ def test_a_run_is_drawn_with_its_faults(tmp_path: Path) -> None:
     faults = [mark.text for mark in phase.marks if mark.kind is MarkKind.FAULT]
     assert faults
     picture = tmp_path / "run.svg"
-    assert main(["--seed", "7", "--nodes", "3", "--events", "200", "--draw", str(picture)]) == 0
+    assert main(["simulate", "--seed", "7", "--nodes", "3", "--events", "200", "--draw", str(picture)]) == 0
     words = "".join(ET.parse(picture).getroot().itertext())
     assert [fault for fault in faults if fault not in words] == []
     assert {arrow.text for arrow in phase.arrows if arrow.text.split()[0] not in words} == set()

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from incumbent.cli import main
 from incumbent.errors import InvariantViolated
 from incumbent.sim.chaos import KINDS_MIN, Chaos
-from incumbent.sim.command import main
 from incumbent.sim.network import MS
 from incumbent.sim.plans import PLANS, STRIKES
 from incumbent.sim.run import RunReport, build, failure_of, run
@@ -151,7 +151,7 @@ def test_a_cluster_that_makes_no_progress_fails(monkeypatch: pytest.MonkeyPatch)
     failure = failure_of(RunConfig(seed=2, events=1_000, plan="none"))
     assert failure is not None
     assert "liveness" in str(failure)
-    assert any("replay: python -m incumbent.sim --seed 2" in note for note in failure.__notes__)
+    assert any("replay: incumbent simulate --seed 2" in note for note in failure.__notes__)
 
 
 def test_a_failing_run_is_made_smaller() -> None:
@@ -195,18 +195,26 @@ def test_summaries_add_up_and_survive_json() -> None:
 
 
 def test_the_command_prints_json_and_its_exit_code_tells(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--seeds", "2", "--events", "500", "--json"]) == 0
+    assert main(["simulate", "--seeds", "2", "--events", "500", "--json"]) == 0
     printed = capsys.readouterr().out
     assert '"violations": 0' in printed
-    assert main(["--seeds", "1", "--events", "300", "--faults", "none", "--cover"]) == 3
+    assert main(["simulate", "--seeds", "1", "--events", "300", "--faults", "none", "--cover"]) == 3
     assert "never: " in capsys.readouterr().out
 
 
 def test_a_replay_shows_everything(capsys: pytest.CaptureFixture[str]) -> None:
     report = run(RunConfig(seed=1, events=300))
     assert isinstance(report, RunReport)
-    assert main(["--seed", "1", "--events", "300", "--trace"]) == 0
+    assert main(["simulate", "--seed", "1", "--events", "300", "--trace"]) == 0
     assert report.digest in capsys.readouterr().out
+
+
+def test_the_replay_command_repeats_the_run(capsys: pytest.CaptureFixture[str]) -> None:
+    config = RunConfig(seed=3, nodes=3, events=300, plan="crashes", skipped=(1,), protocol="zab")
+    program, *arguments = config.command().split()
+    assert program == "incumbent"
+    assert main([*arguments, "--trace"]) == 0
+    assert run(config).digest in capsys.readouterr().out
 
 
 def test_a_soak_resumes_and_says_when_it_was_last_clean(

@@ -1,4 +1,4 @@
-"""``incumbent simulate`` and ``python -m incumbent.sim``: run seeds, print a summary, and repeat and reduce failing runs."""
+"""``incumbent simulate``: run seeds, print a summary, and repeat and reduce failing runs."""
 
 import argparse
 import json
@@ -10,7 +10,6 @@ from typing import Final
 
 from incumbent.consensus.protocols import PROTOCOLS
 from incumbent.errors import InvalidInput
-from incumbent.sim.options import add_arguments
 from incumbent.sim.run import run
 from incumbent.sim.run_config import EVENTS_DEFAULT, RunConfig
 from incumbent.sim.shrink import shrink
@@ -111,9 +110,3 @@ def _for_people(summary: Summary, plan: str, protocol: str) -> str:
     ]
     lines.append("never: " + (", ".join(found["never"]) or "nothing"))
     return "\n".join(lines) + "\n"
-
-
-def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(prog="python -m incumbent.sim", description=__doc__)
-    add_arguments(parser)
-    return simulate(parser.parse_args(arguments))

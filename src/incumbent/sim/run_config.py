@@ -33,7 +33,7 @@ class RunConfig:
 
     def command(self) -> str:
         """The command that repeats this run."""
-        parts = [f"python -m incumbent.sim --seed {self.seed} --nodes {self.nodes} --events {self.events}"]
+        parts = [f"incumbent simulate --seed {self.seed} --nodes {self.nodes} --events {self.events}"]
         if self.protocol != DEFAULT_PROTOCOL:
             parts.append(f"--protocol {self.protocol}")
         if self.gear is not Gear.FAST:
