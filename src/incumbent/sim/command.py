@@ -14,6 +14,8 @@ from incumbent.sim.run import run
 from incumbent.sim.run_config import EVENTS_DEFAULT, RunConfig
 from incumbent.sim.shrink import shrink
 from incumbent.sim.survey import Summary, survey
+lazy from incumbent.sim.sequence import diagram_of_run, lesson
+lazy from incumbent.sim.svg import draw
 
 SMALL_CLUSTER: Final = 7
 EVENTS_PER_VOTER: Final = 1_500
@@ -61,9 +63,6 @@ def simulate(options: argparse.Namespace) -> int:
 
 
 def _draw(options: argparse.Namespace, config: RunConfig) -> int:
-    from incumbent.sim.sequence import diagram_of_run, lesson
-    from incumbent.sim.svg import draw
-
     if options.compare:
         _write("--compare", options.compare, draw([lesson(protocol) for protocol in PROTOCOLS]))
     if options.draw:

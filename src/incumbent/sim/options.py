@@ -8,6 +8,7 @@ from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.sim.plans import PLANS
 from incumbent.sim.run_config import EVENTS_DEFAULT, NODES_DEFAULT, Gear
 from incumbent.sim.topology import Topology
+lazy from incumbent.consensus.protocols import protocol_named
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -86,8 +87,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def _protocol(text: str) -> str:
-    from incumbent.consensus.protocols import protocol_named
-
     try:
         protocol_named(text)
     except InvalidInput as error:

@@ -15,6 +15,8 @@ from incumbent.sim.network import MS
 from incumbent.sim.plans import PLANS
 from incumbent.sim.run_config import Gear, RunConfig
 from incumbent.sim.world import SimWorld
+lazy from incumbent.sim.whole.standby import StandbyWorld
+lazy from incumbent.sim.whole.world import WholeWorld
 
 LIVENESS_TIMEOUTS_MAX: Final = 40
 """After healing, a new write must be done, and all voters must have all entries, within this many of the longest election
@@ -68,11 +70,7 @@ def kind_of_world(gear: Gear) -> type[SimWorld]:
     if gear is Gear.FAST:
         return SimWorld
     if gear is Gear.WHOLE:
-        from incumbent.sim.whole.world import WholeWorld
-
         return WholeWorld
-    from incumbent.sim.whole.standby import StandbyWorld
-
     return StandbyWorld
 
 
