@@ -47,3 +47,13 @@ async def test_two_scrapers_see_the_same_peak_and_exact_totals(tmp_path):
             assert count == found["incumbent_voter_fsyncs_total",] > 1
             assert found["incumbent_voter_fsync_duration_seconds_bucket", "+Inf"] == count
             assert found["incumbent_voter_fsync_duration_seconds_bucket", "10.0"] < count
+
+
+@pytest.mark.slow
+async def test_label_values_are_escaped(tmp_path):
+    reason = 'a "quote", a \\n and a\nline break'
+    async with steady_cluster(tmp_path) as cluster:
+        voter = cluster.voters["a"]
+        voter.status().driver.metrics.refused[reason] += 1
+        families = text_string_to_metric_families("\n".join(exposition(voter)))
+        assert {"reason": reason} in [one.labels for each in families for one in each.samples]

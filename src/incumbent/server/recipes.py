@@ -14,7 +14,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any, Final, Protocol
 
-from incumbent.server import certificate
+from incumbent.server import certificate, metrics_text
 from incumbent.server.http import TEXT, PageAnswer, Pages
 from incumbent.system.threads import on_loop
 
@@ -57,8 +57,7 @@ def _metrics(status: Any) -> PageAnswer:
         for one in fields(status)
         if one.metadata
     ]
-    lines = [f"{line}\n" for line in certificate.exposition()]
+    lines = certificate.exposition()
     for suffix, text, value in gauges:
-        name = f"{status.METRIC_PREFIX}_{suffix}"
-        lines.append(f"# HELP {name} {text}\n# TYPE {name} gauge\n{name} {value}\n")
-    return HTTPStatus.OK, TEXT, "".join(lines)
+        lines += metrics_text.gauge(f"{status.METRIC_PREFIX}_{suffix}", text, value)
+    return metrics_text.response(lines)

@@ -18,7 +18,7 @@ from typing import Final, Protocol
 
 from incumbent.errors import NotAllowed
 from incumbent.leadership.reasons import RELEASED, Reason
-from incumbent.server import certificate
+from incumbent.server import certificate, metrics_text
 from incumbent.server.board import Board, CandidateStatus
 from incumbent.server.http import JSON, TEXT, PageAnswer, Pages
 from incumbent.system.clock import wall_ms
@@ -55,7 +55,7 @@ def pages(board: Board, cluster: HasLastError | None = None) -> Pages:
         "/livez": lambda _: (HTTPStatus.OK, TEXT, "ok\n"),
         "/leader": lambda _: _leader(board.leading()),
         "/leader/": lambda election: _leader([s for s in board.leading() if s.election == election]),
-        "/metrics": lambda _: _metrics(board.standings(), started_s),
+        "/metrics": lambda _: metrics_text.response(_exposition(board.standings(), started_s)),
     }
 
 
@@ -84,35 +84,26 @@ def _leader(leads: Sequence[CandidateStatus]) -> PageAnswer:
     return HTTPStatus.OK if leads else HTTPStatus.SERVICE_UNAVAILABLE, JSON, json.dumps(body) + "\n"
 
 
-def _metrics(standings: Sequence[CandidateStatus], started_s: float) -> PageAnswer:
-    return HTTPStatus.OK, TEXT, "".join(f"{line}\n" for line in _exposition(standings, started_s))
-
-
 def _exposition(standings: Sequence[CandidateStatus], started_s: float) -> Iterator[str]:
-    values = {
-        "incumbent_leads": [(s, "", float(s.leads)) for s in standings],
-        "incumbent_jeopardy": [(s, "", float(s.jeopardy)) for s in standings],
-        "incumbent_lease_remaining_seconds": [(s, "", s.remaining_s) for s in standings],
-        "incumbent_terms_total": [(s, "", float(s.terms)) for s in standings],
-        "incumbent_renewals_total": [(s, "", float(s.renewals)) for s in standings],
+    values: dict[str, list[tuple[CandidateStatus, dict[str, str], float]]] = {
+        "incumbent_leads": [(s, {}, s.leads) for s in standings],
+        "incumbent_jeopardy": [(s, {}, s.jeopardy) for s in standings],
+        "incumbent_lease_remaining_seconds": [(s, {}, s.remaining_s) for s in standings],
+        "incumbent_terms_total": [(s, {}, s.terms) for s in standings],
+        "incumbent_renewals_total": [(s, {}, s.renewals) for s in standings],
         "incumbent_terms_ended_total": [
-            (s, f',reason="{_escaped(reason)}"', float(n))
+            (s, {"reason": reason}, n)
             for s in standings
             for reason, n in {**dict.fromkeys(LOSSES, 0), **dict(s.ended)}.items()
         ],
-        "incumbent_terms_failed_total": [(s, "", float(s.failed)) for s in standings],
-        "incumbent_start_time_seconds": [(s, "", started_s) for s in standings],
+        "incumbent_terms_failed_total": [(s, {}, s.failed) for s in standings],
+        "incumbent_start_time_seconds": [(s, {}, started_s) for s in standings],
     }
     yield from certificate.exposition()
     for name, (kind, text) in METRICS.items():
-        yield f"# HELP {name} {text}"
-        yield f"# TYPE {name} {kind}"
-        for standing, more, value in values[name]:
-            labels = (
-                f'election="{_escaped(standing.election)}",candidate="{_escaped(standing.candidate)}"{more}'
+        yield from metrics_text.header(name, kind, text)
+        for standing, labels, value in values[name]:
+            number = int(value) if value.is_integer() else value
+            yield metrics_text.sample(
+                name, number, election=standing.election, candidate=standing.candidate, **labels
             )
-            yield f"{name}{{{labels}}} {int(value) if value.is_integer() else value}"
-
-
-def _escaped(label: str) -> str:
-    return label.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")

@@ -18,7 +18,7 @@ from typing import Any, Final
 from incumbent.consensus.api import CAMPAIGN_NOTES, SERVING_NOTE, ReplicaLimits
 from incumbent.consensus.leader_log.notes import NoteCode
 from incumbent.ids import name_of
-from incumbent.server import certificate
+from incumbent.server import certificate, metrics_text
 from incumbent.server.http import JSON, TEXT, Page, PageAnswer, Pages
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.threads import on_loop
@@ -120,7 +120,7 @@ def pages_from_start(current: Callable[[], Voter | None], loop: asyncio.Abstract
 
 
 def _metrics(voter: Voter) -> PageAnswer:
-    return HTTPStatus.OK, TEXT, "".join(f"{line}\n" for line in exposition(voter))
+    return metrics_text.response(exposition(voter))
 
 
 def _ready(voter: Voter) -> PageAnswer:
@@ -189,16 +189,16 @@ def exposition(voter: Voter) -> Iterator[str]:
     }
     yield from certificate.exposition()
     for name, (kind, text) in METRICS.items():
-        yield f"# HELP {name} {text}"
-        yield f"# TYPE {name} {kind}"
+        yield from metrics_text.header(name, kind, text)
         value = values[name]
         if isinstance(value, dict):
             label = LABELS.get(name, "reason")
-            yield from (f'{name}{{{label}="{which}"}} {count}' for which, count in sorted(value.items()))
+            for which, count in sorted(value.items()):
+                yield metrics_text.sample(name, count, **{label: which})
         elif isinstance(value, Timings):
             yield from _histogram(name, value)
         else:
-            yield f"{name} {value}"
+            yield metrics_text.sample(name, value)
 
 
 def _reachable(status: VoterStatus) -> dict[str, int]:
@@ -210,9 +210,9 @@ def _reachable(status: VoterStatus) -> dict[str, int]:
 def _histogram(name: str, timings: Timings) -> Iterator[str]:
     bounds = [*(str(ms / 1000) for ms in BUCKETS_MS), "+Inf"]
     for bound, count in zip(bounds, accumulate(timings.counts), strict=True):
-        yield f'{name}_bucket{{le="{bound}"}} {count}'
-    yield f"{name}_sum {timings.total_ns / 1e9}"
-    yield f"{name}_count {sum(timings.counts)}"
+        yield metrics_text.sample(f"{name}_bucket", count, le=bound)
+    yield metrics_text.sample(f"{name}_sum", timings.total_ns / 1e9)
+    yield metrics_text.sample(f"{name}_count", sum(timings.counts))
 
 
 def _those(counts: Mapping[str, int], kind: str) -> dict[str, int]:
