@@ -13,6 +13,7 @@ from incumbent.engines.registry import BUILT_IN
 from tests.engines.broken import FAULTS
 from tests.engines.stranger import StrangerEngine
 from tests.mutants.catalogue import MUTANTS
+from tests.promises.conformance import COVERED
 from tests.syntax import statements
 
 ROOT: Final = Path(__file__).parent.parent.parent
@@ -51,7 +52,6 @@ PLACES: Final[tuple[tuple[str, str], ...]] = (
     ("tests/kv/", "core"),
     ("tests/sim/", "core"),
     ("tests/stories/", "core"),
-    ("src/incumbent/sim/", "core"),
     ("tests/system/test_process_lock.py", "every engine"),
     *((f"tests/{folder}/", "cluster") for folder in ("voter", "storage", "net", "system")),
     ("tests/fencing/", "fence"),
@@ -131,16 +131,29 @@ def _tests() -> Iterator[tuple[int, Proof]]:
 
 
 def _checks() -> Iterator[tuple[int, Proof]]:
-    for path in sorted(CONFORMANCE.glob("*.py")):
-        yield from named_in(path, ("check_",))
+    files = {
+        function.name: str(path.relative_to(ROOT))
+        for path in CONFORMANCE.glob("*.py")
+        for function in _functions(path, ("check_",))
+    }
+    for check, promises in COVERED.items():
+        if check not in files:
+            raise ValueError(f"{check} is in conformance.COVERED, but is not a conformance check")
+        for promise in promises:
+            yield promise, Proof(files[check], check)
+
+
+def _functions(path: Path, prefixes: tuple[str, ...]) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
+    for node in statements(ast.parse(path.read_text())):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name.startswith(prefixes):
+            yield node
 
 
 def named_in(path: Path, prefixes: tuple[str, ...]) -> Iterator[tuple[int, Proof]]:
     """Every promise that the docstring of a function with such a name names, and the function."""
-    for node in statements(ast.parse(path.read_text())):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name.startswith(prefixes):
-            for promise in numbers(ast.get_docstring(node) or ""):
-                yield promise, Proof(str(path.relative_to(ROOT)), node.name)
+    for function in _functions(path, prefixes):
+        for promise in numbers(ast.get_docstring(function) or ""):
+            yield promise, Proof(str(path.relative_to(ROOT)), function.name)
 
 
 def _stories() -> Iterator[tuple[int, Proof]]:

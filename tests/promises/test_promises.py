@@ -7,6 +7,7 @@ import pytest
 
 from incumbent.engines.registry import BUILT_IN
 from tests.promises import __main__ as command
+from tests.promises.conformance import COVERED
 from tests.promises.evidence import ENGINES, LED_ON, ROOT, Evidence, Proof, gather, named_in, numbers
 from tests.promises.statements import AREAS, ELSEWHERE, ENGINE_BY_ENGINE, PROMISES
 
@@ -46,6 +47,13 @@ def test_a_missing_test_is_noticed(found: dict[int, Evidence]) -> None:
     assert "P23 has tests on every engine" in empty_cells(
         {**found, 23: Evidence(on=Counter(local=1, cluster=1))}
     )
+
+
+@pytest.mark.slow
+def test_a_conformance_check_that_does_not_exist_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(COVERED, "check_renamed", (1,))
+    with pytest.raises(ValueError, match="check_renamed"):
+        gather.__wrapped__()
 
 
 def test_the_stories_of_leadership_are_run_on_every_engine() -> None:

@@ -132,7 +132,7 @@ async def check_a_guard_refuses_after_expiry(lab: Lab) -> None:
 
 
 async def check_a_guard_is_atomic_with_the_write(lab: Lab) -> None:
-    """P33: when the leader changes, no write of the former leader succeeds after a write of the next one."""
+    """When the leader changes, no write of the former leader succeeds after a write of the next one."""
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("guard")
     for _ in range(6):

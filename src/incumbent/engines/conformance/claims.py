@@ -43,7 +43,7 @@ async def check_only_the_first_claims(lab: Lab) -> None:
 
 
 async def check_a_claim_brings_a_cell(lab: Lab) -> None:
-    """The claim's cell has every write from before the claim: so a leader obeys an acknowledged pause (P42)."""
+    """The claim's cell has every write from before the claim, so no new leader starts after an acknowledged pause."""
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("beside")
     member = await lab.join(alice, group)
@@ -271,7 +271,7 @@ async def check_expiry_reaches_who_waits(lab: Lab) -> None:
 
 
 async def check_a_claim_after_expiry_finds_nothing(lab: Lab) -> None:
-    """P1, P48: a claim fails if the session ended while the member waited."""
+    """A claim fails if the session ended while the member waited."""
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("late")
     ahead = await lab.join(alice, group)
@@ -282,7 +282,7 @@ async def check_a_claim_after_expiry_finds_nothing(lab: Lab) -> None:
 
 
 async def check_tokens_rise(lab: Lab) -> None:
-    """P7, P30, P32: tokens rise over every way in which a term can end, even if the group was empty in between."""
+    """Tokens increase however a term ends, even if the group was empty in between."""
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("tokens")
     tokens: list[int] = []
@@ -311,7 +311,7 @@ async def check_tokens_rise(lab: Lab) -> None:
 
 
 async def check_a_roster_shows_the_leaders_token(lab: Lab) -> None:
-    """P36, P37."""
+    """Every client sees the current leader's token, never that of a former leader."""
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("shown")
     one, two = await lab.join(alice, group), await lab.join(bob, group)
@@ -324,7 +324,7 @@ async def check_a_roster_shows_the_leaders_token(lab: Lab) -> None:
 
 
 async def check_tokens_rise_over_a_restart(lab: Lab) -> None:
-    """P30: tokens and versions of cells rise over a restart, and acknowledged data is kept."""
+    """Tokens and cell versions increase across a restart, and acknowledged data is kept."""
     alice = await lab.client()
     group = lab.name("restart")
     session = await lab.session(alice)

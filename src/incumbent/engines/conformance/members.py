@@ -22,7 +22,7 @@ from incumbent.system.unmocked import sleep
 
 
 async def check_join_is_idempotent(lab: Lab) -> None:
-    """P3, P6: a session has one member in a group, however often the join is retried."""
+    """A session has one member in a group, however often the join is retried."""
     alice = await lab.client()
     session, group, same = await lab.session(alice), lab.name("join"), request_id()
     member = await alice.join(session, group, same, b"first")
@@ -35,7 +35,7 @@ async def check_join_is_idempotent(lab: Lab) -> None:
 
 
 async def check_concurrent_joins_of_a_session_are_one(lab: Lab) -> None:
-    """P3."""
+    """A retried join takes effect once, even while the first attempt is still running."""
     alice = await lab.client()
     session, group = await lab.session(alice), lab.name("join")
     joins = [alice.join(session, group, request_id(), b"") for _ in range(4)]
@@ -97,7 +97,7 @@ async def check_an_updated_member_leaves_with_its_session(lab: Lab) -> None:
 
 
 async def check_leave_compares_the_revision(lab: Lab) -> None:
-    """P3: a late leave, after the session has joined again, removes nothing."""
+    """A late leave, after the session has joined again, removes nothing."""
     alice = await lab.client()
     session, group = await lab.session(alice), lab.name("leave")
     old = await alice.join(session, group, request_id(), b"")
@@ -165,7 +165,7 @@ async def check_member_values(lab: Lab) -> None:
 
 
 async def check_names_never_interact(lab: Lab) -> None:
-    """P5: every valid name is a group and a cell of its own."""
+    """Each valid name has its own group and cell, which no other name affects."""
     alice = await lab.client()
     names = odd_names(lab.name("names"))
     session = await lab.session(alice)
@@ -187,7 +187,7 @@ async def check_names_never_interact(lab: Lab) -> None:
 
 
 async def check_bad_names_are_refused(lab: Lab) -> None:
-    """P5: names with 0 bytes, too many bytes, NUL or invalid text are refused before anything is done."""
+    """Names that are empty, too long, or contain NUL or invalid text are rejected without any effect."""
     alice = await lab.client()
     session = await lab.session(alice)
     for bad in REFUSED:
@@ -207,7 +207,7 @@ async def check_bad_names_are_refused(lab: Lab) -> None:
 
 
 async def check_calls_can_be_cancelled(lab: Lab) -> None:
-    """P4: a cancelled call is done completely or not at all, and the client goes on working."""
+    """A cancelled call takes effect completely or not at all, and the client continues to work."""
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("cancel")
     for steps in range(8):

@@ -14,7 +14,7 @@ from incumbent.engines.conformance.harness import (
 
 
 async def check_a_waiting_client_works_after_the_holder_dies(lab: Lab) -> None:
-    """P80: within the holder's TTL and the engine's lateness."""
+    """Work resumes within the holder's TTL plus the time by which the engine may expire it late."""
     client = await lab.client()
     holder = await _dead_holder(lab)
     member = await lab.join(client, holder.group)
@@ -23,7 +23,7 @@ async def check_a_waiting_client_works_after_the_holder_dies(lab: Lab) -> None:
 
 
 async def check_short_lived_clients_work_after_the_holder_dies(lab: Lab) -> None:
-    """P80: each client leaves at once, unless `Entry.expires_in` tells it to wait. The first one that arrives
+    """Each client leaves immediately, unless `Entry.expires_in` tells it to wait. The first one that arrives
     after the holder's TTL must do the work, at most one more TTL later."""
     holder = await _dead_holder(lab)
     previous_s, delay_s = lab.now_s(), 0.0

@@ -38,7 +38,7 @@ async def check_guarantees_are_declared(lab: Lab) -> None:
 
 
 async def check_open_session_is_idempotent(lab: Lab) -> None:
-    """P3: a retry after a lost answer finds the session of the first attempt."""
+    """A retry after a lost response finds the session of the first attempt."""
     alice, bob = await lab.client(), await lab.client()
     same = request_id()
     one = await alice.open_session(lab.service.ttl_long_s, same)
@@ -72,7 +72,7 @@ async def check_a_retried_open_renews(lab: Lab) -> None:
 
 
 async def check_ttl_is_granted_exactly(lab: Lab) -> None:
-    """P16: a TTL is granted exactly or refused, never rounded."""
+    """A TTL is granted exactly or rejected, never rounded."""
     alice = await lab.client()
     for ttl in (lab.ttl_s, lab.ttl_s * 1.37, lab.service.ttl_long_s + 0.001):
         try:
@@ -85,7 +85,7 @@ async def check_ttl_is_granted_exactly(lab: Lab) -> None:
 
 
 async def check_a_ttl_out_of_range_is_refused(lab: Lab) -> None:
-    """P16."""
+    """A TTL outside the limits is rejected, not adjusted to fit."""
     alice = await lab.client()
     for ttl in (0.0, -1.0, float("nan"), float("inf"), float("-inf"), TTL_MIN_S / 2, TTL_MAX_S * 1.001):
         async with expect_raises(InvalidInput, f"a ttl of {ttl} is rejected"):
@@ -110,7 +110,7 @@ async def check_a_renewed_session_lives(lab: Lab) -> None:
 
 
 async def check_a_session_never_ends_early(lab: Lab) -> None:
-    """P10: the TTL counts from the last acknowledged renewal, and not from before that call."""
+    """The TTL counts from the last acknowledged renewal, and not from before that call."""
     await _check_end_of_silence(lab, release_delay=0.0, early=True)
 
 
@@ -119,7 +119,7 @@ async def check_a_silent_session_ends(lab: Lab) -> None:
 
 
 async def check_release_delay_is_waited_after_silence(lab: Lab) -> None:
-    """P44: after a leader disappears, the next one starts only after the release delay."""
+    """After a leader disappears, the next one starts only after the release delay."""
     await _check_end_of_silence(lab, release_delay=lab.ttl_s, early=True)
 
 
@@ -136,7 +136,7 @@ async def _check_end_of_silence(lab: Lab, *, release_delay: float, early: bool) 
 
 
 async def check_the_holders_ttl_decides(lab: Lab) -> None:
-    """P15: the holder's TTL counts, not that of the member that replaces it."""
+    """The holder's TTL counts, not that of the member that replaces it."""
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("patient")
     await lab.join(alice, group)
@@ -155,7 +155,7 @@ async def check_the_holders_ttl_decides(lab: Lab) -> None:
 
 
 async def check_a_newcomer_ends_nobody_early(lab: Lab) -> None:
-    """P17: a client that sees a session for the first time waits for its whole TTL, however old the session looks."""
+    """A client that sees a session for the first time waits for its whole TTL, however old the session looks."""
     alice = await lab.client()
     group = lab.name("old")
     session, member, renewed_s = await join_briefly(lab, alice, group)
@@ -179,7 +179,7 @@ async def _renew_after(lab: Lab, ttls: float, engine: Engine, session: Session, 
 
 
 async def check_a_session_that_is_over_stays_over(lab: Lab) -> None:
-    """P12: a renewal does not revive a session that has ended."""
+    """A renewal does not revive a session that has ended."""
     alice = await lab.client()
     ended, silent = await lab.session(alice), await lab.session(alice, lab.ttl_s)
     await alice.end_session(ended.ref)
@@ -212,7 +212,7 @@ async def check_end_session_from_another_process(lab: Lab) -> None:
 
 
 async def check_a_garbage_ref_is_refused(lab: Lab) -> None:
-    """P77: an invalid reference is refused, and ends no session."""
+    """An invalid reference is rejected, and ends no session."""
     alice = await lab.client()
     session = await lab.session(alice)
     for garbage in (b"", b"\0", b"garbage", b"\xff" * 64, b"x" * (REF_BYTES_MAX + 1)):

@@ -54,7 +54,7 @@ async def check_a_rosters_cursor_leaves_no_gap(lab: Lab) -> None:
 
 
 async def check_a_closed_client_ends_its_watches(lab: Lab) -> None:
-    """P38: a watch without a connection ends with WatchLost, and does not hang."""
+    """A watch without a connection ends with WatchLost, and does not hang."""
     alice = await lab.client()
     group = lab.name("closed")
     async with lab.watching(alice, group, (await alice.roster(group)).cursor) as pump:
