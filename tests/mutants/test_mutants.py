@@ -214,10 +214,10 @@ def test_a_result_is_discarded_when_its_tool_changes(tmp_path, killer, changed):
 def test_a_red_seed_is_told_with_what_it_says() -> None:
     red = {
         "replay": "incumbent simulate --seed 7 --nodes 3",
-        "what": "InvariantViolated: P51 [voter=1]\nand more",
+        "what": "InvariantViolated: durable_before_send [voter=1]\nand more",
     }
     finding = Seeds().finding(json.dumps({"violation_list": [red]}))
-    assert finding == Finding("seed 7 of 3 nodes: InvariantViolated: P51", 8)
+    assert finding == Finding("seed 7 of 3 nodes: InvariantViolated: durable_before_send", 8)
 
 
 def test_what_the_explorer_found_is_told_with_the_length_of_its_way() -> None:

@@ -301,5 +301,5 @@ def test_a_violation_is_printed_with_its_way(
     ask_for_votes_before_the_own_is_durable(monkeypatch)
     assert main(SMALL_OPTIONS) == 1
     printed = capsys.readouterr().out
-    assert "P51" in printed
+    assert "durable_before_send" in printed
     assert "1 a campaigns" in printed

@@ -139,18 +139,18 @@ def an_epoch_is_not_current_yet(course: Course) -> None:
 BROKEN: dict[Callable[[Course], None], tuple[str, str]] = {
     a_ballot_is_promised_twice: ("paxos", "promises"),
     a_promise_is_taken_back: ("paxos", "promises"),
-    a_proposer_prepares_too_early: ("paxos", "P51"),
-    a_promise_leaves_too_early: ("paxos", "P51"),
-    a_value_is_accepted_too_early: ("paxos", "P51"),
+    a_proposer_prepares_too_early: ("paxos", "durable_before_send"),
+    a_promise_leaves_too_early: ("paxos", "durable_before_send"),
+    a_value_is_accepted_too_early: ("paxos", "durable_before_send"),
     a_ballot_has_two_values: ("paxos", "one_value"),
     a_chosen_value_is_replaced: ("paxos", "chosen_stays"),
     another_value_was_accepted_before_the_choice_is_known: ("paxos", "chosen_stays"),
     an_epoch_falls: ("zab", "epochs"),
-    an_epoch_is_announced_too_early: ("zab", "P51"),
-    an_epoch_is_accepted_too_early: ("zab", "P51"),
-    a_history_is_told_that_is_not_there: ("zab", "P51"),
-    a_history_is_acknowledged_too_early: ("zab", "P51"),
-    an_epoch_is_not_current_yet: ("zab", "P51"),
+    an_epoch_is_announced_too_early: ("zab", "durable_before_send"),
+    an_epoch_is_accepted_too_early: ("zab", "durable_before_send"),
+    a_history_is_told_that_is_not_there: ("zab", "durable_before_send"),
+    a_history_is_acknowledged_too_early: ("zab", "durable_before_send"),
+    an_epoch_is_not_current_yet: ("zab", "durable_before_send"),
 }
 
 

@@ -59,7 +59,13 @@ class PromisesStored(Predicate):
     def _has_promised(self, voter: SimVoter, ballot: int, to: NodeId) -> None:
         promised, holder = self._promised.get(voter.me, (0, None))
         if not (ballot < promised or (ballot == promised and holder == to)):
-            invariant(False, "P51: a promise before it is durable", voter=voter.me, ballot=ballot, to=to)
+            invariant(
+                False,
+                "durable_before_send: a promise before it is durable",
+                voter=voter.me,
+                ballot=ballot,
+                to=to,
+            )
 
     def _has_accepted(self, voter: SimVoter, message: Accepted) -> None:
         """The promise of this ballot may have another holder: two nodes drew the same one, and the sender's got no quorum."""
@@ -68,7 +74,12 @@ class PromisesStored(Predicate):
         for at in range(voter.summary.commit + 1, message.index + 1):
             entry = voter.disk.entries.get(Index(at))
             if not bound or entry is None or _decoded_tag(entry.tag)[0] != message.ballot:
-                invariant(False, "P51: a value is accepted before it is durable", voter=voter.me, slot=at)
+                invariant(
+                    False,
+                    "durable_before_send: a value is accepted before it is durable",
+                    voter=voter.me,
+                    slot=at,
+                )
 
 
 class ChosenSlot(NamedTuple):

@@ -364,17 +364,38 @@ class PromisesDurable(Predicate):
             return
         term, vote = self._saved.get(me, (0, None))
         if message.term > term:
-            invariant(False, "P51: a message of a term that is not durable", voter=me, message=message)
+            invariant(
+                False,
+                "durable_before_send: a message of a term that is not durable",
+                voter=me,
+                message=message,
+            )
         if message.term < term:
             return
         if kind is AppendReply:
             if message.accepted:
-                self._holds(voter, message.index, "P51: an acknowledgement before the entry is durable")
+                self._holds(
+                    voter,
+                    message.index,
+                    "durable_before_send: an acknowledgement before the entry is durable",
+                )
         elif kind is Vote:
-            invariant(vote == me, "P51: a vote request before the own vote", voter=me, message=message)
-            self._holds(voter, message.last_index, "P51: a vote request for a log that is not durable")
+            invariant(
+                vote == me,
+                "durable_before_send: a vote request before the own vote",
+                voter=me,
+                message=message,
+            )
+            self._holds(
+                voter, message.last_index, "durable_before_send: a vote request for a log that is not durable"
+            )
         elif kind is VoteReply and message.granted:
-            invariant(vote == envelope.to, "P51: a vote before it is durable", voter=me, message=message)
+            invariant(
+                vote == envelope.to,
+                "durable_before_send: a vote before it is durable",
+                voter=me,
+                message=message,
+            )
 
     def _holds(self, voter: SimVoter, index: int, what: str) -> None:
         disk = voter.disk

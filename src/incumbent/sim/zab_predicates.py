@@ -50,13 +50,19 @@ class EpochsStored(Predicate):
         accepted, its_leader, _ = self._stored.get(voter.me, (0, None, 0))
         # A voter may accept an epoch from a, and join its leader c before a has the answer. That answer cannot make a lead.
         if not (epoch < accepted or (epoch == accepted and (its_leader == leader or epoch in self._led))):
-            invariant(False, "P51: an epoch before it is durable", voter=voter.me, epoch=epoch, leader=leader)
+            invariant(
+                False,
+                "durable_before_send: an epoch before it is durable",
+                voter=voter.me,
+                epoch=epoch,
+                leader=leader,
+            )
 
     def _has_history(self, voter: SimVoter, index: int, epoch: int, current: int) -> None:
         if not (voter.disk.holds(index, epoch) and current <= self._stored.get(voter.me, (0, None, 0))[2]):
             invariant(
                 False,
-                "P51: a history before it is durable",
+                "durable_before_send: a history before it is durable",
                 voter=voter.me,
                 last=(index, epoch),
                 current=current,

@@ -170,20 +170,28 @@ class ExplorerVoter:
         if isinstance(message, (kinds.question, kinds.answer)):
             return
         (term, promised_to), of_message = promise_in(self.hard_state), term_of(message)
-        invariant(of_message <= term, "P51: a message of a term that is not durable", message=message)
+        invariant(
+            of_message <= term,
+            "durable_before_send: a message of a term that is not durable",
+            message=message,
+        )
         if of_message < term:
             return
         held = sum(entry.index == place for place, entry in enumerate(self.entries, start=1))  # without a gap
         if isinstance(message, kinds.request):
             mine = promised_to == self.replica.state.me
-            invariant(mine, "P51: a vote request before the own vote", message=message)
+            invariant(mine, "durable_before_send: a vote request before the own vote", message=message)
             in_memory = getattr(message, "last_index", 0) > held
-            invariant(not in_memory, "P51: a vote request for a log in memory", message=message)
+            invariant(
+                not in_memory, "durable_before_send: a vote request for a log in memory", message=message
+            )
         elif isinstance(message, kinds.grant) and getattr(message, "granted", True):
-            invariant(promised_to == to, "P51: a vote before it is durable", message=message)
+            invariant(promised_to == to, "durable_before_send: a vote before it is durable", message=message)
         elif isinstance(message, kinds.acknowledgement) and getattr(message, "accepted", True):
             invariant(
-                message.index <= held, "P51: an acknowledgement before the entry is durable", message=message
+                message.index <= held,
+                "durable_before_send: an acknowledgement before the entry is durable",
+                message=message,
             )
 
 
