@@ -9,7 +9,7 @@ from incumbent.errors import InvalidInput, invariant
 
 NodeId = NewType("NodeId", str)
 """A voter of a consensus cluster: ``name.disk``. With an empty disk a node is a different voter, so it cannot vote twice in a
-term that it no longer remembers (P55: a voter whose disk was wiped cannot vote under its former identity)."""
+term that it no longer remembers."""
 DiskId = NewType("DiskId", str)
 """12 random hexadecimal digits, chosen when the data directory is created."""
 ClusterName = NewType("ClusterName", str)

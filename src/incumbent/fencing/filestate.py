@@ -1,4 +1,4 @@
-"""Reads and writes the state of a file's fence: one JSON object. Tokens are text, because JSON numbers may lose digits (P35)."""
+"""Reads and writes the state of a file's fence: one JSON object. Tokens are text, because JSON numbers may lose digits."""
 
 import json
 from collections.abc import Mapping

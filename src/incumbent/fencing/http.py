@@ -125,7 +125,7 @@ class RequestCheck:
         match error:
             case StaleToken():
                 highest = str(error.highest)
-                extra = {"token": str(error.token), "highest": highest}  # as text: doubles lose bits (P35)
+                extra = {"token": str(error.token), "highest": highest}  # as text: doubles lose bits
                 return error_response(
                     HTTPStatus.PRECONDITION_FAILED,
                     "stale_token",

@@ -1,8 +1,8 @@
-"""The rule by which every fence admits or refuses a token, and the checks of tokens, names and holders.
+"""The rule by which every fence accepts or rejects a token, and the checks of tokens, names and holders.
 
-A fence refuses a token that is lower than the highest accepted one. Example: the leader with token 7 is stopped; the next leader writes
-with token 8; then the first one goes on and writes with 7: refused. A fence also refuses an equal token of another holder, if both
-holders are known (P33). SQL and Lua repeat this rule; one test suite runs against all of them.
+A fence rejects a token that is lower than the highest accepted one. For example, the leader with token 7 is paused, and the next
+leader writes with token 8. When the first one continues, its write with 7 is rejected. A fence also rejects an equal token of another
+holder, if both holders are known. SQL and Lua repeat this rule; one test suite runs against all of them.
 """
 
 import hashlib
@@ -75,7 +75,7 @@ def check_holder(holder: str) -> str:
 
 
 def key_of(name: str) -> str:
-    """The key of a fence in its resource. Two names never have the same key (P5). Raises InvalidInput."""
+    """The key of a fence in its resource. Two names never have the same key. Raises InvalidInput."""
     encoded = _encoded("name", name)
     if not encoded:
         raise InvalidInput("name", "is empty", "pass the election's name, including the slot for a semaphore")

@@ -129,8 +129,8 @@ class LeaseRevoke(_Logged, frozen=True, tag="revoke"):
 
 
 class LeaseExpire(_Logged, frozen=True, tag="expire"):
-    """End a lease that ran out, as decided by the leader of `term`. Under another leader it does nothing and answers
-    EXPIRE_STALE, because that leader may have renewed the lease (P58: a deposed leader ends no lease)."""
+    """End a lease that ran out, as decided by the leader of `term`. Under another leader it does nothing and returns
+    EXPIRE_STALE, because that leader may have renewed the lease."""
 
     id: LeaseId
     term: Term
@@ -138,7 +138,7 @@ class LeaseExpire(_Logged, frozen=True, tag="expire"):
 
 class LeaseCheckpoint(_Logged, frozen=True, tag="checkpoint"):
     """The remaining time of leases in nanoseconds, as the leader of `term` saw it. The next leader gives them this time instead
-    of a full TTL; otherwise frequent changes of leaders would keep the lease of a dead holder alive (P59).
+    of a full TTL; otherwise frequent changes of leaders would keep the lease of a dead holder alive.
 
     The full TTL cancels a checkpoint: that is the first renewal after one. Leases that have ended are skipped. Under another
     leader the result is EXPIRE_STALE.

@@ -120,8 +120,8 @@ class Machine:
             case LeaseRevoke(id=lease):
                 code, succeeded, results = self._end(lease), True, ()
             case LeaseExpire(id=lease, term=proposed):
-                # An expiry counts only under the leader that decided it: a later leader may have renewed the lease (P58: a
-                # deposed leader ends no lease; compare etcd issue 15247).
+                # An expiry applies only under the leader that decided it, because a later leader may have renewed the
+                # lease (compare etcd issue 15247).
                 code, succeeded, results = (
                     (self._end(lease) if proposed == term else KvResultCode.EXPIRE_STALE),
                     True,

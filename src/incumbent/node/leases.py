@@ -4,14 +4,14 @@ The deadlines are in the leader's memory, since a renewal in the log would cost 
 not know them. Four rules keep leases safe:
 
 1. A new leader gives each lease its full TTL and `TAKEOVER_NS`, or what the last checkpoint left (rule 2). It cannot know the
-   last renewal that the leader before it acknowledged. So a change of leaders never shortens a lease (P59).
+   last renewal that the leader before it acknowledged. So a change of leaders never shortens a lease.
 2. If a lease was not renewed for half its TTL, the leader writes the remaining time to the log (a checkpoint), and again
    after each further half. Without that, frequent changes of leaders would keep the lease of a dead holder alive for ever.
    Example: of a TTL of 10 s, 5 s are left at the checkpoint. The next leader gives the lease 5 s, not 10. If the holder does
-   renew, that renewal is written to the log before it is acknowledged, or the next leader would shorten the lease (P59).
-3. An expiry is a log entry that names the leader's term, and counts only in that term. From its proposal until its end, the
-   lease can be neither renewed nor used for a claim (P58: a deposed leader ends no lease). Example: leader a proposes to
-   expire lease 7 and is cut off. Leader b has renewed lease 7. When a's entry is applied under b, it does nothing.
+   renew, that renewal is written to the log before it is acknowledged, or the next leader would shorten the lease.
+3. An expiry is a log entry that names the leader's term, and applies only in that term. From its proposal until its end, the
+   lease can be neither renewed nor used for a claim. So a deposed leader never ends a lease. Example: leader a proposes to
+   expire lease 7 and is partitioned. Leader b has renewed lease 7. When a's entry is applied under b, it does nothing.
 4. A renewal moves the deadline only when it is acknowledged, to the time of its arrival plus the TTL. Before that, a quorum
    has confirmed the leader (`Node.renew`), or rule 5 holds.
 5. A leader answers renewals alone for `ALONE_NS` after the last time at which it certainly led (`ReadRounds.led_ns`).

@@ -209,8 +209,7 @@ class LeaseCandidate:
         if outcome.result.code is not KvResultCode.OK:
             self._judge.gives_up(self._member)
             self._begin(life)
-        # a lease that ended is not used again (P12: a renewal that is confirmed after the deadline does not restore
-        # leadership)
+        # a renewal that is confirmed after the deadline does not restore leadership
         elif self._now_ns() < self._until_ns:
             self._until_ns = max(self._until_ns, sent_ns + self._believed_ns)
             if self._token:

@@ -30,7 +30,7 @@ def _ballot_and_value(entry: LogEntry) -> tuple[int, tuple[object, ...]]:
 
 
 class PromisesStored(Predicate):
-    """P51: no voter prepares a ballot, promises one or accepts a value before that is durable. It promises a ballot to one proposer, and
+    """No voter prepares a ballot, promises one or accepts a value before that is durable. It promises a ballot to one proposer, and
     never a lower one later."""
 
     def __init__(self) -> None:

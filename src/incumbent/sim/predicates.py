@@ -344,8 +344,7 @@ class MessageTerms(Predicate):
 
 
 class PromisesDurable(Predicate):
-    """No vote, vote request or acknowledgement is sent before it is durable (P51: a voter sends nothing before what it rests on
-    is durable).
+    """No vote, vote request or acknowledgement is sent before the state that it depends on is durable.
 
     After a later term is durable, earlier promises cannot be broken any more: the voter does nothing more in their term.
     """

@@ -11,7 +11,7 @@ from incumbent.sim.voter import SimVoter
 
 
 class EpochsStored(Predicate):
-    """P51: no voter asks for an epoch, accepts one or acknowledges history before that is durable. Its epochs never fall."""
+    """No voter requests an epoch, accepts one or acknowledges history before that is durable. Its epochs never decrease."""
 
     def __init__(self) -> None:
         self._stored: dict[

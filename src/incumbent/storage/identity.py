@@ -1,6 +1,7 @@
 """The owner of a data directory: the cluster, the node, the disk's id, the protocol, and the voters with which the cluster was formed.
 
-The disk's id is chosen at random when the directory is made. So a directory that was deleted and made again is another voter (P55).
+The disk's id is chosen at random when the directory is created. So a voter whose directory was deleted and recreated
+cannot vote under its former identity.
 """
 
 import json

@@ -165,7 +165,7 @@ class ExplorerVoter:
             self.sent.append(envelope)
 
     def _check_promise(self, to: NodeId, message: Message) -> None:
-        """P51: a voter sends nothing before what it rests on is durable."""
+        """A voter sends a message only after the state that it depends on is durable."""
         kinds = self.protocol
         if isinstance(message, (kinds.question, kinds.answer)):
             return

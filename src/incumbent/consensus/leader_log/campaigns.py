@@ -129,8 +129,8 @@ def take_overdue(state: VoterState) -> list[tuple[NodeId, Message]]:
 
 
 def keeps_quorum(state: VoterState) -> bool:
-    """Whether a quorum answered this leader within the minimum election timeout (check-quorum). If not, it steps down (P52: a
-    leader that is cut off from the majority stops leading)."""
+    """Whether a quorum responded to this leader within the minimum election timeout (check-quorum). If not, it steps down, so
+    a leader that is partitioned from the majority stops leading."""
     heard = {peer: progress.heard_ns for peer, progress in state.progress.items()}
     since_ns = reached(state.membership, heard | {state.me: state.now_ns})
     state.quorum_check_ns = since_ns + state.election_min_ns

@@ -68,8 +68,8 @@ def _cannot_change(state: VoterState, change: MembershipChange) -> tuple[Replica
 
 
 def _caught_up(state: VoterState, learner: NodeId) -> bool:
-    """Whether a learner may become a voter (P57: a new voter is heard, and has nearly all entries). Otherwise it would count for
-    the majority and could not help to commit."""
+    """Whether a learner may become a voter: it must be responsive and have nearly all entries. Otherwise it would count
+    towards the majority without helping to commit."""
     progress = state.progress.get(learner)
     return (
         progress is not None

@@ -97,7 +97,7 @@ def applies_before_writing(state: VoterState) -> bool:
 
 
 def write_limit_ns(state: VoterState) -> int:
-    """How long this leader's write may take before it steps down (P56: a leader whose disk hangs steps down).
+    """How long a disk write may take before this leader steps down.
 
     Without a faster majority it still does in the end, because it may not reach the voters that could replace it.
     """

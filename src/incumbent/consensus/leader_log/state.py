@@ -227,7 +227,7 @@ class VoterState(ABC):
     @property
     def settled(self) -> Membership:
         """The newest membership that is certainly committed. There are at most two candidates, because a change begins only
-        after the one before it is committed (P57: one change at a time)."""
+        after the one before it is committed."""
         last = self.configured[-1]
         return last.membership if last.index <= self.commit else self.configured[-2].membership
 

@@ -1,8 +1,8 @@
 """Hand leadership over, to a named voter or to one of higher priority. PURE. Dissertation 3.10.
 
-The leader stops taking proposals, waits until the target has all entries, and then asks it to campaign. The followers vote
-for it although they still hear the leader. If the target does not lead within an election timeout, or longer on slow disks,
-the transfer has failed and the leader takes proposals again (P54: a failed transfer blocks nothing).
+The leader stops accepting proposals, waits until the target has all entries, and then asks it to campaign. The followers vote
+for it although they are still in contact with the leader. If the target does not lead within an election timeout, or longer
+on slow disks, the transfer has failed and the leader accepts proposals again.
 """
 
 from incumbent.consensus.api import ReplicaRefusedReason, Role
@@ -80,8 +80,8 @@ def _end(state: VoterState, transfer: Transfer, code: NoteCode) -> None:
 
 
 def prefer(state: VoterState) -> None:
-    """Hand leadership to a voter of higher priority that has all committed entries, at most once per `preemption_delay_ns` (P43:
-    the voter with the highest priority leads in the end)."""
+    """Hand leadership to a voter of higher priority that has all committed entries, at most once per `preemption_delay_ns`.
+    The voter with the highest priority eventually leads."""
     if state.now_ns < state.preemption_ns or state.transfer is not None or state.membership.joint:
         return
     better = [
