@@ -96,8 +96,8 @@ RECORDS = (
     Mutant(
         "recovery: a server takes over while the owner responds",
         RESTORES,
-        "            return view\n        self._watch = QuietWatch()\n",
-        "            return view\n",
+        "self._watch = QuietWatch()  # no other server",
+        "# no other server",
         RECOVERY,
     ),
     Mutant(
@@ -136,7 +136,11 @@ RECORDS = (
         RECOVERY,
     ),
     Mutant(
-        "recovery: lost leases are not awaited", RESTORES, "self.longest_ns if is_lost else 0", "0", RECOVERY
+        "recovery: lost leases are not awaited",
+        RESTORES,
+        "self.longest_ns if is_recovering else 0",
+        "0",
+        RECOVERY,
     ),
     Mutant(
         "recovery: a newcomer's table ends the wait",
@@ -374,7 +378,7 @@ RECORDS = (
     Mutant(
         "a lower counter in a record is not taken for a restore",
         RESTORES,
-        "if counter < acknowledged and",
+        "if counter < acknowledged.counter and",
         "if False and",
         RARE_ORDERS,
         promises=("P31",),
@@ -390,8 +394,8 @@ RECORDS = (
     Mutant(
         "an observer takes over a replica",
         RESTORES,
-        "if not to_write or (view.is_owner",
-        "if (view.is_owner",
+        "if not to_write or self._needs_no_takeover",
+        "if self._needs_no_takeover",
         RARE_ORDERS,
     ),
     Mutant(

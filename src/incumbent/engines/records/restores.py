@@ -1,25 +1,61 @@
 """Checks every response for a restore or another server, and begins a new epoch where that is safe.
 
-Each read ends with the meta record, which names the server that owns the data. Each write is bound to the server of a
-read that passed these checks.
+Each read ends with the meta record, and each write is bound to the server of a read that passed these checks. So copies
+of the data, such as a primary and its replica, don't run the same elections side by side.
 
-A client detects a restore if the meta record, one of its sessions or a group that it changed is behind what was
-acknowledged. So it can't detect a backup that is newer than all its own writes. At an address of the owner, it begins an
-epoch above all that it has seen. Elsewhere it doesn't lead until the incarnation is raised. If the server is still the
-owner, the call that reveals the loss also makes all other clients wait for earlier leases.
+Terms:
+
+    meta record    The record that identifies the data (`uuid`), and holds its owner, era and floor.
+    owner          The only server on which the data may be changed. A copy still names the original as its owner.
+    address        How a client reached a server. A server and its replacement have the same one. It is empty with
+                   `standby=none`, where only an operator may resolve a replacement or a loss.
+    session        A holder's lease. Each renewal gives its record a new version.
+    incarnation    The highest part of a token. Only a bump raises it: an operator's `incumbent engine bump`.
+    epoch          The next part. It rises with each takeover, recovery and bump. A group's counter is the lowest part.
+    era            The incarnation and the epoch. A session keeps its queue positions in a later era, but can't lead.
+    floor          The lowest revision (epoch and counter) from which any group continues. It keeps tokens rising.
+    position       The era and the number of changes to the meta record. It only falls if the server has lost data.
+    place          The data's identity, the server and the era. Counters and timers are only valid in one place.
+    run            The time from a server's start to its stop. A new run reveals an outage, in which nobody could renew.
+    loss           The server lacks writes that it has acknowledged, after a crash, a restore or an emptied table.
+
+The state isn't stored. It follows from each response and from what this client has seen. Only a writer, which reads with
+`to_write`, creates the meta record or takes over:
+
+    State      Condition                                   What happens                          Next state
+    ---------  ------------------------------------------  ------------------------------------  ------------------
+    unused     No meta record, and none is known           A writer creates it                   owner, or waiting
+    owner      The meta record names this server           Reads and writes proceed              any
+    replaced   As owner, but another had a later era       EngineUnavailable                     owner, after bumps
+    copy       It names another server, and this one       EngineUnavailable                     owner, after a bump
+               may not take over
+    successor  It names another server, and this one is    A writer begins an epoch, unless      waiting, or
+               at its address or `follows_promotions`      the owner may still be in use         watching
+    watching   A takeover could be a mistake               EngineUnavailable until the records   waiting, or owner
+                                                           have been quiet for long enough       if that responds
+    waiting    A new epoch has a wait (`wait_ns`)          No session opens until earlier        owner
+                                                           leases have expired
+    lost       A loss, at an address of the owner          IncarnationChanged; a writer begins   waiting, or
+                                                           an epoch above all that it has seen   watching
+    stranded   A loss elsewhere, or on a former owner      IncarnationChanged                    owner, after a bump
+
+`_verify` classifies a response, `_take_over` acts on it, and `check` and `check_wait` raise in the last three states.
+
+An idle primary looks like a dead one, so by default a server only takes over at a recorded address of the owner. The
+records must first stay unchanged for the longest session's time. That keeps two servers that share their writes from
+alternating, and lets holders notice that the address has moved.
+
+A client detects a loss if the meta record, one of its sessions or a group that it changed is behind what was
+acknowledged. So it can't detect a backup that is newer than all its own writes. If the server is still the owner, the
+call that reveals the loss also makes all other clients wait for earlier leases.
 
 What a client has only read is no evidence, because InnoDB without a binary log shows a commit just before it is on disk.
 One window remains: a crash can undo an expiry that a successor has already acted on, if other clients made both writes
 and neither was on disk yet. The former leader then has the lower token.
-
-Another server takes over by raising the epoch. Sessions of earlier epochs can't lead, but keep their places. An idle
-primary looks like a dead one, so by default a server only takes over at a recorded address of the owner. The records
-must first stay unchanged for the longest session's time. That keeps two servers that share their writes from
-alternating, and lets holders notice that the address has moved.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random, SystemRandom
@@ -119,20 +155,36 @@ class StoreView(NamedTuple):
 
 
 class StoreReading(NamedTuple):
+    """A response that has passed the checks."""
+
     keys: Collection[bytes]
     records: Mapping[bytes, VersionedRecord]
     view: StoreView
-    asked_ns: int
+    asked_ns: int  # when the request was sent
     acknowledgements: int  # how many counters had been acknowledged by then
     run: bytes = b""
     server_ms: int = 0
 
 
 class QuietWatch(NamedTuple):
+    """The timer of the watching state. It starts again when the place or a version changes."""
+
     place: object = None
-    versions: object = None
+    versions: object = None  # of the meta record and the sessions
     until_ns: int = 0
-    saw_writes: bool = False
+    saw_writes: bool = False  # the versions have changed in this place
+
+
+class AcknowledgedCounter(NamedTuple):
+    """A group's revision or a session's number of renewals, as this client last wrote it."""
+
+    place: object = None
+    counter: int = 0
+    number: int = 0  # how many acknowledgements came before this one
+
+    def applies_to(self, reading: StoreReading) -> bool:
+        """A read in another place, or one that was sent before the acknowledgement, may rightly lack the write."""
+        return self.place == reading.view.place and self.number < reading.acknowledgements
 
 
 def contended() -> EngineUnavailable:
@@ -145,22 +197,29 @@ class VerifiedStore:
     def __init__(self, store: RecordStore, host: RecordHost | None = None) -> None:
         self.raw = store
         self.host = host or RecordHost()
-        self.latest = StoreView(MetaRecord(), None, "", is_owner=False)  # of the highest era
-        self.sightings = Sightings[
-            bytes, tuple[bytes, SessionRecord], object
-        ]()  # of sessions and their versions
+
+        # The owner. `latest` is the first view of its highest era, and only goes back if the data's identity changes.
+        self.latest = StoreView(MetaRecord(), None, "", is_owner=False)
+        self._latest_since_ns = 0  # when that view arrived; this client counts the era's wait from here
+        # These two stay as they are during a loss, so that a recovery can rely on them.
+        self._intact = self.latest.meta  # otherwise equal to `latest.meta`
+        self._reached = Recent[tuple[str, bytes], None](ADDRESSES_MAX)  # owners and their addresses
+
+        # Evidence of a loss. Only acknowledged writes add to it, and a recovery starts it again.
+        self._history = History()  # the highest position; `refused` means that a loss was detected
+        self._counters = Recent[bytes, AcknowledgedCounter](COUNTERS_MAX)  # by group key or session ID
+        self._acknowledgements = 0  # never reset, because it orders acknowledgements and reads
+
+        # Takeovers and recoveries.
+        self._watch = QuietWatch()
+        self._reported_loss: Position | None = None  # what this client knew when it wrote a LossRecord
+        self._recovered: Era = (0, 0)  # the era that ended the last loss
+        self.longest_ns = 0  # of all sessions that this client has seen, which a loss may have erased
+
+        # Expiry: since when each session has had its version. An outage or a new run restarts those counts.
+        self.sightings = Sightings[bytes, tuple[bytes, SessionRecord], object]()
         self.run = b""  # of the latest response
         self._runs = Recent[bytes, None](RUNS_MAX)
-        self._latest_since_ns = 0
-        self._history = History()
-        self._intact = self.latest.meta  # the latest before a loss of data
-        self._reached = Recent[tuple[str, bytes], None](ADDRESSES_MAX)  # owners and their addresses
-        self._recovered: Era = (0, 0)
-        self._reported_loss: Position | None = None  # what this client knew when it wrote a LossRecord
-        self._watch = QuietWatch()
-        self.longest_ns = 0  # of all sessions that this client has seen
-        self._counters = Recent[bytes, tuple[object, int, int]](COUNTERS_MAX)  # place, counter, number
-        self._acknowledgements = 0
 
     def new_version(self) -> bytes:
         """Random, because a counter would repeat after a restore."""
@@ -179,8 +238,13 @@ class VerifiedStore:
     ) -> StoreReading:
         """With `to_write`, first take over the server if necessary. A mere observer never does."""
         for _ in range(ATTEMPTS_MAX):
-            asked_ns, latest, history = self.host.clock.now_ns(), self.latest, self._history
-            floor, was_lost, acknowledgements = history.position, history.refused, self._acknowledgements
+            asked_ns = self.host.clock.now_ns()
+            # Responses can arrive in any order, so each is compared with what was known before its request.
+            latest = self.latest
+            history = self._history
+            position = history.position
+            was_lost = history.refused
+            acknowledgements = self._acknowledgements
             self.sightings.asking(asked_ns)
             try:
                 response = await self.raw.read([*keys, META], known or {}, urgent=urgent)
@@ -189,19 +253,23 @@ class VerifiedStore:
                 raise
             self.sightings.responded(self.host.clock.now_ns())
             self.run = response.run
-            if response.run not in self._runs:
+            if response.run not in self._runs:  # nobody could renew while the server was down
                 self._runs[response.run] = None
                 self.sightings.restarted(self.host.clock.now_ns())
             if history is not self._history:
                 continue  # the response may be from before the recovery
-            view = self._verify(_view(response), latest, floor)
-            # The call that reveals a loss gets this outdated view, so that it reports the loss.
-            if not to_write or (view.is_owner and not (was_lost and self._can_recover(view))):
+            view = self._verify(_view(response), latest, position)
+            if not to_write or self._needs_no_takeover(view, was_lost=was_lost):
                 await self.share_loss(view)
-                run, server_ms = response.run, response.server_ms
-                return StoreReading(keys, response.records, view, asked_ns, acknowledgements, run, server_ms)
+                return StoreReading(
+                    keys, response.records, view, asked_ns, acknowledgements, response.run, response.server_ms
+                )
             await self._take_over(view)
         raise contended()
+
+    def _needs_no_takeover(self, view: StoreView, *, was_lost: bool) -> bool:
+        """The call that reveals a loss gets the outdated view, so that it reports the loss. A later one recovers."""
+        return view.is_owner and not (was_lost and self._can_recover(view))
 
     async def write(
         self,
@@ -243,14 +311,17 @@ class VerifiedStore:
         return is_written
 
     async def swap_meta(self, view: StoreView, meta: MetaRecord) -> bool:
-        addresses = tuple(dict.fromkeys(filter(None, (view.address, *meta.addresses))))[:ADDRESSES_MAX]
+        """Replace the meta record of `view`, and add this client's address to it. Returns False after a conflict."""
+        addresses = _distinct((view.address, *meta.addresses))[:ADDRESSES_MAX]
         meta = replace(meta, changes=meta.changes + 1, addresses=addresses)
-        if meta.epoch and not self.raw.guarantees.linearizable:  # for a loss that no running client notices
+        # Such a server can lose commits while no client runs. A floor that follows the clock keeps tokens rising then.
+        if meta.epoch and not self.raw.guarantees.linearizable:
             meta = replace(meta, floor=max(meta.floor, (meta.epoch << COUNTER_BITS) + self._elapsed_ms()))
         after = view._replace(meta=meta, version=self.new_version(), is_owner=True)
         return await self.write(after, META, after.meta, view.version, after.version)
 
     async def raise_floor(self, revision: int) -> StoreView:
+        """Call this before deleting a group with that revision, so that its tokens still rise if it is used again."""
         backoff = self.backoff()
         for _ in range(ATTEMPTS_MAX):
             view = (await self.read(to_write=True)).view
@@ -263,6 +334,7 @@ class VerifiedStore:
         """Raise the incarnation, and make this server the owner. Returns the new incarnation."""
         backoff = self.backoff()
         for _ in range(ATTEMPTS_MAX):
+            # Not verified, because a bump is the way out of the states that the checks reject.
             view = _view(await self.raw.read([META], {}))
             incarnation = view.meta.incarnation + 1
             if incarnation > TOKEN_INCARNATION_MAX:
@@ -277,36 +349,45 @@ class VerifiedStore:
 
     def acknowledged(self, view: StoreView, name: bytes, counter: int) -> None:
         """The store has acknowledged this counter of a group or session."""
-        self._counters[name] = (view.place, counter, self._acknowledgements)
+        self._counters[name] = AcknowledgedCounter(view.place, counter, self._acknowledgements)
         self._acknowledgements += 1
 
     def compare(self, reading: StoreReading, name: bytes, counter: int) -> None:
         """Detect a restore if the counter is lower than one that was acknowledged before the read."""
-        place, acknowledged, number = self._counters.get(name, (None, 0, 0))
-        if counter < acknowledged and place == reading.view.place and number < reading.acknowledgements:
+        acknowledged = self._counters.get(name, AcknowledgedCounter())
+        if counter < acknowledged.counter and acknowledged.applies_to(reading):
             self._history.refuse("the server has lost acknowledged writes in a crash or a restore")
 
     def check(self, view: StoreView) -> None:
         """Raise IncarnationChanged from a loss of data until a new era has begun."""
-        if self._can_recover(view):
+        if self._can_recover(view):  # this ends without an operator, so callers may wait for it
             raise known_wait(IncarnationChanged(f"{self._history.reason}; waiting for earlier leases"))
         if view.address and self._is_lost(view):
             self.raw.reconnect()  # another address may have the data, or allow a recovery
         self._history.check_refusal(view.meta.incarnation)
-        if view.is_owner and view.meta.era < self._recovered:
+        if self._predates_recovery(view):
             raise IncarnationChanged("the server had lost data when it responded")
+
+    def _predates_recovery(self, view: StoreView) -> bool:
+        """A caller may still hold a view from the time of the loss, which the new history wouldn't reject."""
+        return view.is_owner and view.meta.era < self._recovered
 
     async def share_loss(self, view: StoreView) -> None:
         """If this client has noticed a loss of data, make all others wait too. After an error, the next call tries again."""
-        if not self._is_lost(view) or not (view.server == self._intact.server or self._can_recover(view)):
+        if not self._is_lost(view) or not self._may_share_loss(view):
             return
         with suppress(IncumbentError):
-            if not view.meta.uuid:
+            if not view.meta.uuid:  # a dump may be about to insert the meta record, so don't create it yet
                 await self._write_loss(view)
-            elif view.is_owner and not self._waits_for_loss(view.meta):
+            elif view.is_owner and not self._waits_for_loss(view.meta):  # one new epoch is enough
                 await self._begin_epoch(view, self._intact, self.longest_ns, await self._read_sessions())
 
+    def _may_share_loss(self, view: StoreView) -> bool:
+        """Write to no unrelated server. The owner itself qualifies without an address, as with `standby=none`."""
+        return view.server == self._intact.server or self._can_recover(view)
+
     async def _write_loss(self, view: StoreView) -> None:
+        """Leave a wait for whoever creates the meta record. Each write adds a record, so do it once per loss."""
         if self._reported_loss != (position := self._history.position):
             loss = LossRecord(self.longest_ns, self.host.wall_ms())
             await self.write(view, LOSSES + self.new_version().hex().encode(), loss, None)
@@ -323,31 +404,47 @@ class VerifiedStore:
                 await self.raw.delete(view.server, {key: found.version for key, found in losses.items()})
 
     def _waits_for_loss(self, meta: MetaRecord) -> bool:
-        """Whether a client has begun an epoch with a wait since this one last saw the data intact."""
+        """Whether a client has begun an epoch with a wait since this one last saw the data intact.
+
+        A later era isn't enough: a new process that finds the table empty takes its epoch from the clock, without a wait.
+        """
         return meta.era > self._intact.era and meta.wait_ns is not None
 
     def _is_lost(self, view: StoreView) -> bool:
+        """Whether this client has detected a loss that no bump has made up for: the lost and stranded states."""
         return self._history.refused and view.meta.incarnation <= self._history.position.incarnation
 
     def _can_recover(self, view: StoreView) -> bool:
-        """At another address, or on a former owner, the data may only be missing because it is elsewhere."""
+        """Whether the state is lost rather than stranded, so that this client may begin an epoch here."""
         return (
             self._is_lost(view)
+            # At another address, the data may only be missing because it is elsewhere.
             and (self._intact.server, view.address) in self._reached
+            # Otherwise a client would alternate between two unrelated servers at one address.
             and view.server not in self._intact.former_servers
         )
 
+    # --- other servers --------------------------------------------------------------------------------------------
+
     def _has_replaced(self, view: StoreView) -> bool:
         """Whether the server is at an address of the last known owner."""
-        meta, known = view.meta, self._intact
+        meta = view.meta
+        known = self._intact
+        # This client's own knowledge only counts for the same data, and unless a later owner may exist.
         if meta.uuid == known.uuid and meta.era <= known.era:
+            # The record may lack this address, because release 0.4.0 drops the list.
             if (known.server, view.address) in self._reached:
                 return True
-            if known.server != meta.server:
+            if known.server != meta.server:  # an outdated copy, which lists an earlier owner's addresses
                 return False
         return view.address in meta.addresses
 
+    def _is_owner_or_successor(self, view: StoreView) -> bool:
+        """By default, a replica at its own address is neither, because its primary may only be idle."""
+        return view.is_owner or self.raw.follows_promotions or self._has_replaced(view)
+
     def _other_server(self, view: StoreView) -> EngineUnavailable:
+        """Leave this server, so that the next request may reach the owner, and return the error for a copy."""
         self.raw.reconnect()
         fix = "use an address that moves with the primary, or add standby=asynchronous to the URL"
         return EngineUnavailable(
@@ -356,53 +453,70 @@ class VerifiedStore:
             + ("" if self.raw.follows_promotions else f". To follow promotions automatically, {fix}")
         )
 
-    def _verify(self, view: StoreView, latest: StoreView, floor: Position) -> StoreView:
-        """`latest` and `floor` are from before the request, because responses can arrive in any order."""
-        meta, server = view.meta, view.server
+    def _verify(self, view: StoreView, latest: StoreView, position: Position) -> StoreView:
+        """Reject a replaced server or a copy, and detect a loss. `latest` and `position` are from before the request."""
+        meta = view.meta
         is_same_data = meta.uuid == latest.meta.uuid
-        if view.is_owner and is_same_data and server != latest.server:
-            if meta.era < latest.meta.era:
-                self.raw.reconnect()
-                raise EngineUnavailable(
-                    f"the server {server} was replaced by {latest.server}, and has outdated data. Stop it; or if it is "
-                    "the primary again, repeat `incumbent engine bump URL` until this error ends"
-                )
-            if meta.era == latest.meta.era:  # it was promoted without knowing of the previous promotion
-                view = view._replace(is_owner=False)
-        if meta.uuid and not (view.is_owner or self.raw.follows_promotions or self._has_replaced(view)):
+        has_second_owner = view.is_owner and is_same_data and view.server != latest.server
+        if has_second_owner:
+            view = self._compare_owners(view, latest)
+        # A server without a meta record is no copy. It is unused, or has lost the data.
+        if meta.uuid and not self._is_owner_or_successor(view):
             raise self._other_server(view)
+        # A successor may lag. That is no loss, because its takeover begins a higher epoch and waits for earlier leases.
         if view.is_owner or not is_same_data:
-            self._history.look(floor, meta.uuid, view.position)
-        if not view.is_owner:
-            return view
-        self._watch = QuietWatch()
+            self._history.look(position, meta.uuid, view.position)
+        if view.is_owner:
+            self._follow_owner(view)
+        return view
+
+    def _compare_owners(self, view: StoreView, latest: StoreView) -> StoreView:
+        """Two servers each name themselves as the owner of the same data. Only a later era outranks the known one."""
+        if view.meta.era < latest.meta.era:  # a former primary that never received the takeover
+            self.raw.reconnect()
+            raise EngineUnavailable(
+                f"the server {view.server} was replaced by {latest.server}, and has outdated data. Stop it; or if it is "
+                "the primary again, repeat `incumbent engine bump URL` until this error ends"
+            )
+        if view.meta.era == latest.meta.era:
+            # It was promoted without knowing of the previous promotion. Tokens only rise if it takes over again.
+            return view._replace(is_owner=False)
+        return view
+
+    def _follow_owner(self, view: StoreView) -> None:
+        """Update what this client knows from an owner's response, and end a loss once it has a new epoch."""
+        meta = view.meta
+        self._watch = QuietWatch()  # no other server may take over while the owner responds
+        # A late response must not lower the era, and another of the same era must not restart the wait.
         if meta.uuid != self.latest.meta.uuid or meta.era > self.latest.meta.era:
-            self.latest, self._latest_since_ns = view, self.host.clock.now_ns()
+            self.latest = view
+            self._latest_since_ns = self.host.clock.now_ns()
         if self._can_recover(view) and self._waits_for_loss(meta):
-            self._history, self._recovered = History(), meta.era
+            # This or another client has ended all terms, so the lost writes no longer matter.
+            self._history = History()
+            self._recovered = meta.era
             self._history.learn(meta.uuid, view.position)
             self._counters.clear()
         if not self._is_lost(view):
             self._intact = self.latest.meta
-            if view.address:
-                self._reached[server, view.address] = None
-        return view
+            if view.address:  # an empty one must never allow a takeover or a recovery
+                self._reached[view.server, view.address] = None
 
-    # --- promotions -----------------------------------------------------------------------------------------------
+    # --- new epochs -----------------------------------------------------------------------------------------------
 
     def check_wait(self, view: StoreView, own_ns: int) -> None:
-        """Raise EngineUnavailable while a leader that the promoted server doesn't know may still have its lease."""
+        """Raise EngineUnavailable while a leader that the promoted server doesn't know may still have its lease.
+
+        `own_ns` is the length of the caller's session. It counts too, because the server may have missed every session.
+        """
         if view.meta.wait_ns is None:
             return
         wait_ns = max(view.meta.wait_ns, own_ns)
-        has_waited = view.place == self.latest.place and (
-            self.host.clock.now_ns() >= self._latest_since_ns + wait_ns
-        )
+        is_timed_here = view.place == self.latest.place  # `_latest_since_ns` applies to no other place
+        has_waited = is_timed_here and self.host.clock.now_ns() >= self._latest_since_ns + wait_ns
         left_ns = self._surely_over_in_ns(wait_ns, view.meta.promoted_ms)
-        if not has_waited and left_ns > 0:
-            since_ns = (
-                self.host.clock.now_ns() - self._latest_since_ns if view.place == self.latest.place else 0
-            )
+        if not has_waited and left_ns > 0:  # either clock can end the wait
+            since_ns = self.host.clock.now_ns() - self._latest_since_ns if is_timed_here else 0
             raise known_wait(
                 EngineUnavailable(
                     f"a replica was promoted, or the server has lost writes. No term starts for {wait_ns / 1e9:g} s, until "
@@ -422,26 +536,43 @@ class VerifiedStore:
 
     async def _take_over(self, view: StoreView) -> None:
         """Create the meta record, or begin a new epoch after a promotion or a loss. The caller reads the result."""
-        if not view.meta.uuid:
+        if not view.meta.uuid:  # a new process could create the record while this one is still watching
             await self.share_loss(view)
-        if not (is_lost := self._can_recover(view)):
-            self.check(view)
-        known = self._intact if is_lost or self._intact.uuid == view.meta.uuid else view.meta
+        is_recovering = self._can_recover(view)
+        if not is_recovering:
+            self.check(view)  # a stranded client must not take over
+        # The server may be behind what this client has seen, and the new epoch must be above both.
+        known = self._intact if is_recovering or self._intact.uuid == view.meta.uuid else view.meta
+        # This raises on a replica, whose replication a write could stop. Peers are other primaries of its group.
         has_peers = not view.is_owner and await self.raw.check_primary()
-        if not known.uuid:
+        if not known.uuid:  # neither the server nor this client knows of any data
             await self._create_meta(view)
             return
-        if has_peers and not (is_lost or self._has_replaced(view) or self.raw.is_retired(view.meta.server)):
+        # Every peer accepts writes, so that doesn't show that this one was promoted.
+        if has_peers and not (is_recovering or self._is_owner_gone(view)):
             raise self._other_server(view)
         sessions = await self._read_sessions()
-        is_doubtful = is_lost or has_peers or view.server in view.meta.former_servers
-        if not view.is_owner and (is_doubtful or not self.raw.follows_promotions):
-            self._check_quiet(
-                view, {view.version, *(each.version for each in sessions)}, _longest_ns(sessions)
-            )
-        await self._begin_epoch(view, known, self.longest_ns if is_lost else 0, sessions)
+        if self._must_watch(view, is_recovering=is_recovering, has_peers=has_peers):
+            versions = {view.version, *(each.version for each in sessions)}
+            self._check_quiet(view, versions, _longest_ns(sessions))
+        await self._begin_epoch(view, known, self.longest_ns if is_recovering else 0, sessions)
+
+    def _is_owner_gone(self, view: StoreView) -> bool:
+        """Whether the owner has lost its address to this server, or is known to accept no writes."""
+        return self._has_replaced(view) or self.raw.is_retired(view.meta.server)
+
+    def _must_watch(self, view: StoreView, *, is_recovering: bool, has_peers: bool) -> bool:
+        """Whether the records must be quiet before a new epoch. `follows_promotions` only waives that for a plain promotion."""
+        is_doubtful = (
+            is_recovering  # the data may be on another server, or a dump may still be loading
+            or has_peers  # the owner may still be in use
+            or view.server in view.meta.former_servers  # two servers that share their writes would alternate
+        )
+        # The owner has no other server to wait for.
+        return not view.is_owner and (is_doubtful or not self.raw.follows_promotions)
 
     async def _create_meta(self, view: StoreView) -> None:
+        """This client knows of no earlier leases, so it only waits if another has reported a loss."""
         meta = self._in_era(view, (0, 0))
         if losses := await self._read_losses():
             wait_ns = max(loss.wait_ns for loss in losses)
@@ -459,48 +590,58 @@ class VerifiedStore:
         # Another client may have known of longer leases, so the new wait must outlast the one that it has stored.
         waits = [(loss.wait_ns, loss.noticed_ms) for loss in await self._read_losses()]
         waits.append((view.meta.wait_ns or 0, view.meta.promoted_ms))
-        stored_ns = max(
-            wait_ns if self._surely_over_in_ns(wait_ns, since_ms) > 0 else 0 for wait_ns, since_ms in waits
-        )
+        stored_ns = max(self._unless_over(wait_ns, since_ms) for wait_ns, since_ms in waits)
         event = "has lost data" if self._is_lost(view) else f"has taken over from {view.meta.server}"
-        era = max(view.meta.incarnation, known.incarnation), max(view.meta.epoch, known.epoch) + 1
-        owners = dict.fromkeys((view.meta.server, known.server, *view.meta.former_servers))
+        # The server may have lost a bump or an epoch that this client has seen.
+        incarnation = max(view.meta.incarnation, known.incarnation)
+        epoch = max(view.meta.epoch, known.epoch) + 1
+        owners = _distinct((view.meta.server, known.server, *view.meta.former_servers))
+        former_servers = tuple(each for each in owners if each != view.server)
         meta = replace(
-            self._in_era(view, era),
-            uuid=view.meta.uuid or known.uuid,
+            self._in_era(view, (incarnation, epoch)),
+            uuid=view.meta.uuid or known.uuid,  # an emptied table gets its identity back
             wait_ns=max(_longest_ns(sessions), lost_ns, stored_ns),
             promoted_ms=self.host.wall_ms(),
-            former_servers=tuple(each for each in owners if each not in ("", view.server))[
-                :FORMER_SERVERS_MAX
-            ],
+            former_servers=former_servers[:FORMER_SERVERS_MAX],
         )
         if await self.swap_meta(view, meta):
             logger.warning("the server %s %s; all terms end", view.server, event)
             await self._delete_losses(view)
 
+    def _unless_over(self, wait_ns: int, since_ms: int) -> int:
+        """Return the whole wait, or 0 once it has surely ended."""
+        return wait_ns if self._surely_over_in_ns(wait_ns, since_ms) > 0 else 0
+
     def _check_quiet(self, view: StoreView, versions: object, longest_ns: int) -> None:
         """Raise unless nothing has changed for the longest session's time, and the owner has not responded either."""
-        now_ns, quiet_ns = self.host.clock.now_ns(), max(longest_ns, QUIET_NS_MIN)
-        if self._watch[:2] != (view.place, versions):
-            if abs(self.host.wall_ms() - view.meta.promoted_ms) * 1e6 < 2 * quiet_ns:
+        now_ns = self.host.clock.now_ns()
+        quiet_ns = max(longest_ns, QUIET_NS_MIN)
+        is_same_place = self._watch.place == view.place
+        if not is_same_place or self._watch.versions != versions:
+            is_owner_new = abs(self.host.wall_ms() - view.meta.promoted_ms) * 1e6 < 2 * quiet_ns
+            if is_owner_new:
                 quiet_ns *= 3  # a new owner is quiet during its own wait
-            self._watch = QuietWatch(view.place, versions, now_ns + quiet_ns, self._watch.place == view.place)
+            self._watch = QuietWatch(view.place, versions, now_ns + quiet_ns, saw_writes=is_same_place)
         if now_ns >= self._watch.until_ns:
             return
+        # Writes show that the recorded owner is in use, so callers must not expect this wait to end.
         if self._watch.saw_writes and view.meta.uuid:
             raise self._other_server(view)
         self.raw.reconnect()  # the address may lead to the owner too
-        self.check(view)
+        self.check(view)  # a loss has its own error
         raise known_wait(
             EngineUnavailable(f"{view.server} takes over unless {view.meta.server} is still in use"),
             (self._watch.until_ns - now_ns) / 1e9,
         )
 
     def _elapsed_ms(self) -> int:
+        """The wall clock's time since ORIGIN_MS, limited by DAYS_MAX."""
         return min(max(0, self.host.wall_ms() - ORIGIN_MS), DAYS_MAX * DAY_MS)
 
     def _in_era(self, view: StoreView, era: Era) -> MetaRecord:
-        incarnation, epoch = era[0], max(era[1], self._elapsed_ms() // DAY_MS)
+        """Return a meta record that makes this server the owner, in that era or in the clock's later epoch."""
+        incarnation = era[0]
+        epoch = max(era[1], self._elapsed_ms() // DAY_MS)
         if epoch > EPOCH_MAX:
             raise Unsupported(
                 f"tokens have room for {EPOCH_MAX} promotions; use another table, and new fences"
@@ -511,8 +652,14 @@ class VerifiedStore:
             incarnation=incarnation,
             epoch=epoch,
             floor=max(view.meta.floor, (epoch << COUNTER_BITS) + self._elapsed_ms()),
+            # The previous owner may still be at its addresses, and could take the elections back there.
             addresses=view.meta.addresses if view.is_owner else (),
         )
+
+
+def _distinct[T](values: Iterable[T]) -> tuple[T, ...]:
+    """Drop empty and repeated values, and keep the order."""
+    return tuple(dict.fromkeys(value for value in values if value))
 
 
 def _longest_ns(sessions: Collection[VersionedRecord]) -> int:
@@ -520,7 +667,8 @@ def _longest_ns(sessions: Collection[VersionedRecord]) -> int:
 
 
 def _view(response: StoreResponse) -> StoreView:
-    found, server = response.records.get(META), response.server
+    found = response.records.get(META)
+    server = response.server
     if found is None:
         return StoreView(MetaRecord(), None, server, False, response.address)
     meta = decoded(found.content, MetaRecord)
