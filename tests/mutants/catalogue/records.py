@@ -347,8 +347,8 @@ RECORDS = (
     Mutant(
         "a poll does not notice that a session has ended",
         POLLING,
-        "each for each in cursor.members if each[1] in live or each[1] not in sessions)",
-        "each for each in cursor.members)",
+        "in cursor.members if session not in ended)",
+        "in cursor.members)",
         SIMULATION,
         promises=("P80",),
     ),
