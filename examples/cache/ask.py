@@ -4,7 +4,7 @@ import sys
 from base64 import b64decode
 
 from incumbent.errors import NotOwner
-from incumbent.recipes.cache_ring.key_router import KeyRouter
+from incumbent.recipes import KeyRouter
 
 
 async def main():
