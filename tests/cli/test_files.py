@@ -18,7 +18,7 @@ HISTORY = (
     '{"event": "ended", "time_ns": 2, "election": "zoë", "candidate": "a", "process": "p", "token": 1, "reason": "resigned"}\n'
 )
 CONFIG = 'node = "a"\npeers = "a=127.0.0.1:1"\nlisten = "127.0.0.1:1"\ndata_dir = "/tmp/zoë"\ncluster = "c"\n'
-SAVED = [(encoding, end) for encoding in ("utf-8-sig", "utf-16") for end in ("\n", "\r\n")]
+SAVED = [(encoding, end) for encoding in ("utf-8", "utf-8-sig") for end in ("\n", "\r\n")]
 
 
 @pytest.mark.parametrize(("encoding", "end"), SAVED)
@@ -38,6 +38,14 @@ def test_a_configuration_is_read_however_it_was_saved(tmp_path: Path, encoding: 
     clean = tmp_path / "clean.toml"
     clean.write_text(CONFIG)
     assert settings(str(file), {}, {}) == settings(str(clean), {}, {})
+
+
+@pytest.mark.parametrize(("command", "text"), [(["check"], HISTORY), (["serve", "--config"], CONFIG)])
+def test_utf_16_is_rejected_with_the_fix(tmp_path, capsys, command, text) -> None:
+    file = tmp_path / "saved"
+    file.write_bytes(text.encode("utf-16"))
+    assert main([*command, str(file)]) == 2
+    assert "may be UTF-16; save it as UTF-8" in capsys.readouterr().err
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ def password_of(url: str) -> Password:
     return Password.from_url(parsed, parsed.password)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("ending", ["", "\n", "\r\n", "\r\n\r\n"])
 def test_byte_order_marks_and_line_endings_are_dropped(encoding: str, ending: str, tmp_path: Path) -> None:
     file = tmp_path / "password"

@@ -10,9 +10,9 @@ from incumbent.system.textfile import read_text
 TEXT = 'name = "Zoë"\nport = 1\n'
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_marked_encodings_and_line_ends(tmp_path: Path, encoding: str, end: str) -> None:
+def test_byte_order_marks_and_line_ends(tmp_path: Path, encoding: str, end: str) -> None:
     file = tmp_path / "file"
     file.write_bytes(TEXT.replace("\n", end).encode(encoding))
     assert read_text("config", file, bytes_max=1000) == TEXT
@@ -23,7 +23,8 @@ def test_marked_encodings_and_line_ends(tmp_path: Path, encoding: str, end: str)
     [
         (TEXT.encode("latin-1"), r"is not UTF-8 \(line 1\); save it as UTF-8"),
         (b"\n\n\xff", r"\(line 3\)"),
-        (TEXT.replace("ë", "e").encode("utf-16-le"), "NUL characters"),
+        (b"\xef\xbb\xbf\n\n\xff", r"\(line 3\)"),
+        *((TEXT.encode(each), "may be UTF-16; save it as UTF-8") for each in ("utf-16", "utf-16-le", "utf-32")),
         (b"x" * 2001, "larger than 1 KiB"),
     ],
 )

@@ -129,7 +129,7 @@ def test_the_guardian_gets_absolute_paths(tmp_path, monkeypatch):
     assert (found.password.file, found.tls.client.ca) == (str(tmp_path / "secret"), str(tmp_path / "ca.pem"))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_an_option_file_fills_in_what_the_url_omits(encoding, tmp_path):
     file = tmp_path / "my.cnf"
     lines = [

@@ -19,7 +19,7 @@ from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.engines.tls import checking_context
 from incumbent.errors import InvalidInput
 from incumbent.net.address import is_loopback
-from incumbent.system.textfile import read_text
+from incumbent.system.textfile import read_bytes
 
 KUBECONFIG_BYTES_MAX: Final = 1024 * 1024
 NAMESPACE_DEFAULT: Final = "default"
@@ -169,13 +169,11 @@ def _cluster_info(cluster: KubeconfigPart) -> dict[str, object]:
 
 
 def _read(path: Path) -> Mapping[str, Any]:
-    text = read_text("kubeconfig", path, bytes_max=KUBECONFIG_BYTES_MAX)
+    data = read_bytes("kubeconfig", path, bytes_max=KUBECONFIG_BYTES_MAX)
     try:
-        config = json.loads(text) if text.lstrip().startswith("{") else _read_yaml(path, text)
-    except json.JSONDecodeError as error:
-        raise _bad(
-            f"{path}, line {error.lineno}: invalid JSON ({error.msg})", "correct the syntax"
-        ) from error
+        config = _parse(path, data)
+    except UnicodeDecodeError:  # it contains the whole file, with its tokens
+        raise _bad(f"{path} is not UTF-8 or UTF-16", "save it as UTF-8") from None
     except RecursionError as error:
         raise _bad(f"{path} is nested too deeply", "check that it is a kubeconfig") from error
     except ValueError as error:
@@ -183,6 +181,17 @@ def _read(path: Path) -> Mapping[str, Any]:
     if not isinstance(config, dict):
         raise _bad(f"{path} does not contain an object", "check that it is a kubeconfig")
     return config
+
+
+def _parse(path: Path, data: bytes) -> object:
+    """JSON comes first, because it needs no optional library. Its parser also detects the encoding."""
+    try:
+        return json.loads(data)
+    except json.JSONDecodeError as error:
+        if error.doc.lstrip().startswith("{"):
+            raise _bad(f"{path}, line {error.lineno}: invalid JSON ({error.msg})", "correct the syntax") from error
+        text = error.doc
+    return _read_yaml(path, text)
 
 
 def _read_yaml(path: Path, text: str) -> object:
