@@ -1,4 +1,4 @@
-"""The help of ``incumbent simulate``. Its options and code are in `sim/`, which also runs by itself."""
+"""The help of ``incumbent simulate``. Its options and code are in `sim/`."""
 
 from typing import Final
 

@@ -1,7 +1,7 @@
 """Decides when a session has expired, for engines whose servers don't: PostgreSQL, Kubernetes and records. PURE.
 
-A client may end a session whose state it has seen unchanged for the holder's TTL and release delay (P15). It counts
-from when the response arrived, however old the session is (P17). For example, with a TTL of 5 s:
+A client may end a session whose state it has seen unchanged for the holder's TTL and release delay. It counts
+from when the response arrived, however old the session is. For example, with a TTL of 5 s:
 
     0.0 s    the holder sends a renewal, and counts its lease from here: it leads until 5.0 s at most
     0.1 s    the server sets the counter to 7

@@ -34,7 +34,7 @@ CELL_WRITES_MAX: Final = 16
 
 
 def check_ttl(ttl: float) -> float:
-    """Seconds. A TTL that cannot be honoured exactly is refused (P16)."""
+    """Seconds. A TTL that cannot be granted exactly is rejected."""
     return _check_seconds("ttl", ttl, TTL_MIN_S, TTL_MAX_S)
 
 
@@ -43,7 +43,7 @@ def check_release_delay(release_delay: float) -> float:
 
 
 def check_name(field: str, name: str) -> str:
-    """The name of a group or a cell: any text without NUL, within the size limit (P5)."""
+    """The name of a group or a cell: any text without NUL, within the size limit."""
     if not isinstance(name, str):
         raise InvalidInput(field, f"{name!r} is not a string", "pass a str")
     try:

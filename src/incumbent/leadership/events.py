@@ -1,6 +1,6 @@
 """The events of a term, for listeners.
 
-Each term has exactly one ELECTED, then any number of EXTENDED and JEOPARDY, then exactly one LOST or RELEASED (P24).
+Each term has exactly one ELECTED, then any number of EXTENDED and JEOPARDY, then exactly one LOST or RELEASED.
 """
 
 from collections.abc import Callable

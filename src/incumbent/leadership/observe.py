@@ -28,9 +28,9 @@ SETTLE_PAUSE_S_MIN: Final = 0.01
 
 
 async def observe(context: ClientContext, election: str) -> AsyncGenerator[Sighting]:
-    """Yield who leads: first as of now, then after each change, the latest only (P26).
+    """Yield who leads: first as of now, then after each change, the latest only.
 
-    A Leader led at the revision that was read (P36), and tokens never fall (P37). UNKNOWN: the engine did not respond for `outage_s`,
+    A Leader led at the revision that was read, and tokens never fall. UNKNOWN: the engine did not respond for `outage_s`,
     or it shows a lower token than before, as a restored one does. Observing goes on after that.
     """
     last: list[Sighting] = []  # what was yielded last

@@ -1,9 +1,9 @@
 """PURE. The view of a ring: which nodes it has, and which node owns which key.
 
 Ownership is rendezvous hashing: for each key every node gets a number, and the highest number owns the key. A node that joins n
-others takes over only the keys that it wins, 1 in n + 1 of them. A node that leaves moves only the keys that it owned (P68). The
-number is BLAKE2b over bytes, compared as an integer, so all nodes compute the same owner on every platform and in every version
-(P66). Source: Thaler and Ravishankar, "A Name-Based Mapping Scheme for Rendezvous", 1996.
+others takes over only the keys that it wins, 1 in n + 1 of them. A node that leaves moves only the keys that it owned. The
+number is BLAKE2b over bytes, compared as an integer, so all nodes compute the same owner on every platform and in every version.
+Source: Thaler and Ravishankar, "A Name-Based Mapping Scheme for Rendezvous", 1996.
 """
 
 import hashlib

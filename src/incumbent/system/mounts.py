@@ -57,7 +57,7 @@ _OCTAL: Final = re.compile(r"\\([0-7]{3})")  # the escapes of mountinfo
 
 
 def refuse_network_file_system(field: str, directory: Path, mountinfo: Path = MOUNTINFO) -> None:
-    """Raises InvalidInput. Locks, shared memory, boot ids and pids have a meaning on one host only (P50)."""
+    """Raises InvalidInput. Locks, shared memory, boot ids and pids have a meaning on one host only."""
     kind = kind_of(directory, mountinfo)
     if may_be_shared(kind):
         raise InvalidInput(

@@ -8,7 +8,7 @@ r"""The keys of groups, members and cells. PURE.
 
 Releases before 0.6.0 ignore a waiter's mark.
 
-Names can hold any character but NUL, and NUL ends them. So one name is never a part of another name's keys (P5). A group's members are ordered
+Names can hold any character but NUL, and NUL ends them. So one name is never a part of another name's keys. A group's members are ordered
 by their create revisions. The version of a cell is the version of its key, which counts its writes. A deleted cell keeps its key, so
 its version never decreases.
 """
@@ -78,7 +78,7 @@ def lease_of(member: str) -> LeaseId | None:
 
 
 def lease_for(request_id: str) -> LeaseId:
-    """The lease's id is made from the request's id, so a repeated request finds its own session (P3)."""
+    """The lease's id is made from the request's id, so a repeated request finds its own session."""
     digest = hashlib.sha256(b"incumbent session\0" + request_id.encode(errors="surrogatepass")).digest()
     return LeaseId(max(1, int.from_bytes(digest[:8], "big") >> 1))
 

@@ -58,7 +58,7 @@ SHORT_QUEUE_MAX: Final = 32
 
 def join(lease: LeaseId, group: str, value: bytes, since: int) -> Txn:
     """Has no effect if the session has left the group after the revision `since`. A delayed request must not bring back a member that no
-    candidate uses any more (P2)."""
+    candidate uses any more."""
     member = member_id(lease)
     key = member_key(group, member)
     return Txn(

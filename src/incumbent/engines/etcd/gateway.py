@@ -149,7 +149,7 @@ class Gateway:
         except EtcdRefusal as refusal:
             if not self.settings.user or reason_of(refusal) is not RefusalReason.TOKEN_BAD:
                 raise self._translated(refusal, endpoint) from refusal
-        self.login.forget(token)  # an expired token of the login ends no session (P48)
+        self.login.forget(token)  # an expired token of the login ends no session
         try:
             return await ask_as(await self.logged_in(deadline - _now_s()))
         except EtcdRefusal as refusal:
@@ -178,7 +178,7 @@ class Gateway:
         """A connection on which answers keep coming. Raises EngineUnavailable when it cannot be opened. Reading from it raises what is
         in LOST."""
         token = await self.logged_in(LOGIN_S_MAX)
-        # etcd ends a stream that asks for it once its member has lost the leader (P38).
+        # etcd ends a stream that asks for it once its member has lost the leader.
         headers = {**_headers(token), "Grpc-Metadata-hasleader": "true"}
         connection: HttpConnection | None = None
         try:

@@ -15,7 +15,7 @@ A number in parentheses is the release that added a key, and earlier releases ig
 Release 0.2.0 still reads such keys, but can't find that lease from a session's `reference`.
 
 The root is the URL's path with a slash behind it, or nothing. In names, "%" and "/" are written %25 and %2F, so that two names never
-share a key (P5). With `plain` a group's name stands as it is: so elections of other libraries whose names hold a slash can be shared.
+share a key. With `plain` a group's name stands as it is: so elections of other libraries whose names hold a slash can be shared.
 Then a group's keys may lie below those of another group. Only keys one level below a group are its members.
 """
 
@@ -152,7 +152,7 @@ def _after(start: bytes, key: bytes) -> str:
 
 
 def lease_for(request_id: str, number: int) -> LeaseId:
-    """The session's lease id: a hash of the request that opens it, so that a retry finds the same lease (P3).
+    """The session's lease id: a hash of the request that opens it, so that a retry finds the same lease.
 
     `number` counts the ids that other sessions had already. The ids of this engine begin with "IN"; those that etcd makes itself
     consist of a member's id and the time.

@@ -1,7 +1,7 @@
 """Join, claim and leave by transactions of an etcd, and read their answers. PURE.
 
 This is etcd's own election recipe: a member is a key of the group, attached to its session's lease, and the lowest create revision
-leads. A claim or a guarded write compares all create revisions of the group in its own transaction (P48). Candidates of other
+leads. A claim or a guarded write compares all create revisions of the group in its own transaction. Candidates of other
 libraries, as `etcdctl elect`, stand in the same queue.
 """
 
@@ -55,7 +55,7 @@ class Groups:
         """Put the member's key if it is not there, and if the session has not left the group after the revision `since`.
 
         Example: a join is delayed on the network; its caller gives up and leaves; then the join arrives. Without the second
-        condition it would create a member that no process claims for, and the election would stand still (P2).
+        condition it would create a member that no process claims for, and the election would stand still.
 
         `under` is the session's current lease. The join is void if the session has moved to another one.
         """
@@ -223,7 +223,7 @@ class Groups:
         return (incarnation,) if cell is None else (Range(self.cell_key(group, cell)), incarnation)
 
     def queue(self, group: str, found: OperationResult) -> list[KeyValue]:
-        """The members in order: the keys one level below the group. Deeper keys belong to other groups (P5)."""
+        """The members in order: the keys one level below the group. Deeper keys belong to other groups."""
         start = len(self.layout.members(group).key)
         return sorted(
             (kv for kv in found.kvs if b"/" not in kv.key[start:]), key=lambda kv: kv.create_revision

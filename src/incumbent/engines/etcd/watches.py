@@ -37,7 +37,7 @@ STREAMS_MAX: Final = 1000
 """The limit for other users. A further watch ends at once with WatchLost, and its caller looks at intervals instead."""
 PULSE_S: Final = 1.0
 PULSE_TIMEOUT_S: Final = 2.0
-"""A watch at a member that has stopped serving ends after at most PULSE_S + PULSE_TIMEOUT_S (P38)."""
+"""A watch at a member that has stopped serving ends after at most PULSE_S + PULSE_TIMEOUT_S."""
 SILENT_PULSES_MAX: Final = 10
 """After this many pulses without a response, a stream is replaced."""
 SILENT_PULSES_WIDE_MAX: Final = 60

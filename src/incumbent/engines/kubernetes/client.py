@@ -1,7 +1,7 @@
 """Call Kubernetes' Lease API, and turn its refusals into errors of this library (`refusals`).
 
 `ApiServer` holds the connections to one server. `Leases` is for one call of the engine, with a deadline: after a 429 it waits as
-long as Retry-After says, if that fits before the deadline (P49); after a 401 the credentials are read again once.
+long as Retry-After says, if that fits before the deadline; after a 401 the credentials are read again once.
 """
 
 import asyncio

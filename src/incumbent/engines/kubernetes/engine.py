@@ -216,7 +216,7 @@ class KubernetesEngine(HasOverdueMarks[str]):
     async def _delete_late(self, session: str, member: str) -> None:
         """Remove members that joined after their candidate had left. Example: a join is delayed on the network, its caller gives up
         and leaves, and then the join arrives. No candidate claims for that member, and all others would wait for it until the
-        session ends (P2)."""
+        session ends."""
 
         async def act(leases: Leases) -> None:
             lease = self._informer.lease(member)

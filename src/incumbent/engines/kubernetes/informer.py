@@ -48,7 +48,7 @@ from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 WATCH_S: Final = 10
-"""The server ends the stream after this time, and it is opened again, so that a dead connection is noticed (P38)."""
+"""The server ends the stream after this time, and it is opened again, so that a dead connection is noticed."""
 SLACK_S: Final = 5.0
 LIST_TIMEOUT_S: Final = 5.0
 EVENT_WITHIN_S: Final = 0.05

@@ -6,7 +6,7 @@
     incumbent-b-<attempt>-<n>          a piece of a large cell; never changed
     incumbent-incarnation              the incarnation, which an operator raises after a restore
 
-<group> and <session> are SHA-256 in base32, so that two names never share a Lease (P5). When a group's name is a DNS subdomain and
+<group> and <session> are SHA-256 in base32, so that two names never share a Lease. When a group's name is a DNS subdomain and
 does not begin with "incumbent-", the election's Lease has that very name, so that client-go's candidates find it.
 
 Releases before the one in parentheses ignore these labels and annotations:
@@ -206,7 +206,7 @@ def is_ending(lease: Lease) -> bool:
 
 
 def duration_ns(lease: Lease) -> int:
-    """For how long the holder must be silent before it may be replaced: the duration that the holder itself stated (P15)."""
+    """For how long the holder must be unresponsive before it may be replaced: the duration that the holder itself stated."""
     ours = notes(lease).get(DURATION, "")
     if labels(lease).get(KIND) == "session" and ours.isdecimal():
         return int(ours)

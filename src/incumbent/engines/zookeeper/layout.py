@@ -17,7 +17,7 @@
                                                         ephemeral, during a conditional write: see `cell_steps`
 
 `who` has 32 hexadecimal digits, where other libraries write a random uuid: the session's id and a random part. A retry finds
-its node by the session. A node is ours only if ZooKeeper names that session as its owner (P3, P47).
+its node by the session. A node is ours only if ZooKeeper names that session as its owner.
 """
 
 import hashlib
@@ -112,7 +112,7 @@ class QueuedNode:
 
 
 def escape(name: str) -> str:
-    """The node's name for a group or a cell. Two names never share one (P5). Usual names stay as they are, so that other libraries find them."""
+    """The node's name for a group or a cell. Two names never share one. Usual names stay as they are, so that other libraries find them."""
     escaped = name.encode().decode("latin-1").translate(_ESCAPES)
     return f"%2E{escaped[1:]}" if escaped.startswith(".") else escaped
 

@@ -216,7 +216,7 @@ def gone(member: Member) -> MemberGone:
 
 
 def _is(member: Member, stat: Any) -> bool:
-    """Whether this is the node that the member created when it joined, and its owner is the session in its name (P47)."""
+    """Whether this is the node that the member created when it joined, and its owner is the session in its name."""
     if stat is None or isinstance(stat, Exception):
         return False
     return bool(stat.czxid == member.revision)

@@ -336,7 +336,7 @@ class _Joining:
         return member, answer if whole else None
 
     async def _find(self, requests: SessionRequests, deadline_s: float) -> Member | None:
-        """The member that the session has in the group: a node with the session's name that the session also owns (P47).
+        """The member that the session has in the group: a node with the session's name that the session also owns.
 
         Two processes with one session may have created two members: the later one is removed. Raises Unsupported, after removing the
         member, when the group has candidates of another layout.

@@ -1,6 +1,6 @@
 """Open, renew and end sessions.
 
-Each session has an ephemeral node, named by the request that opened it. A retry finds the session there (P3). A renewal attaches to the
+Each session has an ephemeral node, named by the request that opened it. A retry finds the session there. A renewal attaches to the
 session and writes to that node.
 """
 

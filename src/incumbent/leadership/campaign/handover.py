@@ -4,7 +4,7 @@
   says that it is ready. 3. The leader's body is told, and ends or is given its time. 4. The term ends and the member leaves. The
   successor is first and warm, so it begins at its first look.
 
-If anything fails before step 4, leadership stays where it is (P40): the successor is no longer named, and the leader goes on. A
+If anything fails before step 4, leadership stays where it is: the successor is no longer named, and the leader continues. A
 body that was told to stop and did so cannot be restarted; then the next candidate in the queue leads.
 """
 

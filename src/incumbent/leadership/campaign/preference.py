@@ -6,7 +6,7 @@
   stay where they are, and none moves in circles.
 - A candidate makes room only for a strictly higher priority, so equals never change places.
 - A leader makes room for a higher priority only after it has led for `preempt_delay`, so there is at most one pre-emption in each
-  such period (P43).
+  such period.
 
 The arguments are the queue at one revision, the operators' settings, and times. The result is a decision with a reason.
 `candidate_policy` and `leader_policy` carry it out.

@@ -69,7 +69,7 @@ async def _campaigns[T](
                 elected_ns = clock.now_ns()
                 notice = notice_of(term)
                 notice.follow_stops()
-                # Inside the term, so that a standby which does not end cannot outlast the lease (P25).
+                # Inside the term, so that a standby which does not end cannot outlast the lease.
                 await waiting.stop()
                 stoppable.set_term(term)
                 with AwaitedThreads(body_of(term).workers):

@@ -2,7 +2,7 @@
 
 - The clock is read *before* a request leaves, and a renewal counts when the engine has confirmed it.
 - Only the engine can say that a session is over, or that it cannot keep one.
-- A renewal that fails in any other way changes nothing. What the engine granted before holds until its deadline (P18, P19).
+- A renewal that fails in any other way changes nothing. What the engine granted before holds until its deadline.
 """
 
 import asyncio
@@ -166,7 +166,7 @@ class SessionKeepalive:
         retry_listener.set(self._attempts.note)  # an engine that retries by itself ends with a bare timeout
         reserves_connection.set(self.session.ttl >= LONG_TTL_S)
         with self._attempts:
-            while self.over is None and os.getpid() == self._pid:  # a forked child renews nothing (P75)
+            while self.over is None and os.getpid() == self._pid:  # a forked child renews nothing
                 if await self._pause():
                     await self._renew()
 
@@ -207,7 +207,7 @@ class SessionKeepalive:
             if task is None or task.cancelling():
                 raise
             # This task was not cancelled: the engine's code let an inner cancellation out. If the renewals stopped here, the
-            # leader would lose a healthy lease (P19).
+            # leader would lose a healthy lease.
             self._unconfirmed(number, "was cancelled inside the engine")
         except TRANSIENT as error:
             self._attempts.failed(error)

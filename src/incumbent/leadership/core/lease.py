@@ -28,7 +28,7 @@ FRESH_PARTS: Final = 3
 """A term starts only on a renewal and a claim that are younger than TTL/3. The next renewal is sent before that age, and its
 reply is awaited for at most TTL/3."""
 RENEW_EARLY_PARTS: Final = 4
-"""Renewals are sent at a random age between 3/4 of TTL/3 and TTL/3, so that many holders do not renew at the same moment (P23)."""
+"""Renewals are sent at a random age between 3/4 of TTL/3 and TTL/3, so that many holders do not renew at the same moment."""
 LEADING_PARTS: Final = 6
 """With a term, the next renewal is sent before TTL/6 instead, so that a fault finds most of the lease unused."""
 RETRY_PARTS: Final = 24
@@ -111,7 +111,7 @@ class SessionLease:
         self.hold_ns: Final = hold_ns(ttl_ns, lag_ns)
         self._rng = rng
         self._number = 0  # of the newest renewal sent
-        self._started_ns: int | None = None  # when the renewal in flight was sent. One at a time (P22)
+        self._started_ns: int | None = None  # when the renewal in flight was sent. One at a time
         self._tried = False  # whether a renewal was sent since the last confirmed one
         self._failures = 0  # in a row
         self._loop_asked_ns: int | None = None  # since when the event loop has not answered
@@ -189,8 +189,8 @@ class SessionLease:
         return self._number
 
     def renewal_confirmed(self, number: int) -> bool:
-        """The engine confirmed renewal `number`. Returns False if that renewal was given up before; its late reply is ignored
-        (P22)."""
+        """The engine confirmed renewal `number`. Returns False if that renewal was given up before; its late reply is
+        ignored."""
         if self._started_ns is None or number != self._number:
             return False
         invariant(self._started_ns >= self._sent_ns, "the clock never goes back", sent_ns=self._sent_ns)
@@ -246,7 +246,7 @@ class SessionLease:
 class TermLease:
     """One candidacy under a session's lease, from joining the queue to having left it. Used once.
 
-    Every method that takes `now_ns` checks the deadline first, so no order of calls revives a lost leadership (P12). The deadline
+    Every method that takes `now_ns` checks the deadline first, so no order of calls revives a lost leadership. The deadline
     is a copy of its own: a renewal moves it only while the term holds.
     """
 
@@ -258,7 +258,7 @@ class TermLease:
         self._grace_ns = grace_ns
         self._limit_ns: int | None = None
         self.state, self.leads = State.OUT, False
-        self.deadline_ns = 0  # in HELD and JEOPARDY: only rises, and only by a confirmed renewal (P13)
+        self.deadline_ns = 0  # in HELD and JEOPARDY: only rises, and only by a confirmed renewal
         self.began_ns = self.overdue_ns = 0
         self.reason: Reason | None = None  # set once, when the leadership ends
         self.ended_ns: int | None = None
@@ -279,7 +279,7 @@ class TermLease:
         self._take(StateChange.JOINED)
 
     def withdrew(self) -> None:
-        """The candidate stopped waiting, or its session or member ended. It never leads (P1)."""
+        """The candidate stopped waiting, or its session or member ended. It never leads."""
         self._take(StateChange.WITHDREW)
 
     def elected(self, asked_ns: int, now_ns: int, limit_ns: int | None = None) -> None:
@@ -298,7 +298,7 @@ class TermLease:
 
     def renewed(self, now_ns: int) -> bool:
         """The session's lease was renewed. Returns True if the term's deadline moved. False: the reply is handled too late, or
-        the term was over before (P12).
+        the term was over before.
 
         Example: the deadline passes at 5.988 s, and the reply to a renewal sent at 5 s is handled at 6 s. The engine has renewed
         the session, but this process may have told its body already that it lost. So the term stays over.
@@ -343,7 +343,7 @@ class TermLease:
         """Return when a body that still runs is to be ended by force. This is always inside the lease.
 
         After a loss, that is when its grace is over. After an end of the leader's own will the body may take its time as long as
-        the session is renewed (P39): then only the end of the lease counts, and each renewal moves it.
+        the session is renewed: then only the end of the lease counts, and each renewal moves it.
         """
         latest_ns = self._lease.deadline_ns - self.act_ns
         if self.leads:

@@ -183,7 +183,7 @@ class OwnMember:
         return self._reason
 
     async def leave(self) -> bool:
-        """Remove the member once its work has ended, and retry until that is confirmed or the session is over (P2).
+        """Remove the member once its work has ended, and retry until that is confirmed or the session is over.
 
         Returns True if somebody else had removed it although its lease was valid.
         """

@@ -34,7 +34,7 @@ class TermState:
         call_in_child(self)
 
     def on_forked(self) -> None:
-        """This is the copy in a forked child process, which never leads (P75)."""
+        """This is the copy in a forked child process, which never leads."""
         self.forked = True
         self.until_ns = 0
 
@@ -48,7 +48,7 @@ class TermState:
 
     def renewed(self) -> bool:
         """The session was renewed. Returns True if the deadline moved. The clock is read now: a reply that is handled after the
-        deadline does not count (P12)."""
+        deadline does not count."""
         return self._do(self._term_lease.renewed)
 
     def end(self, reason: Reason) -> bool:

@@ -1,4 +1,4 @@
-"""Calls the program's listeners on threads of their own, so that a listener that hangs blocks only itself (P21).
+"""Calls the program's listeners on threads of their own, so that a listener that hangs blocks only itself.
 
 Each listener gets its events in order, one at a time. If it is too slow, events are merged or whole terms left out. It never
 hears of an end without the beginning.

@@ -10,7 +10,7 @@ _DEFAULT: Final = re.compile(r"(?P<process>(?P<host>.+)-[0-9]+)-[0-9a-f]{8}")
 
 
 def default_name(host: str, pid: int, random: bytes) -> str:
-    """`random` has four bytes. They keep the name unique even if host names and process IDs repeat (P6)."""
+    """`random` has four bytes. They keep the name unique even if host names and process IDs repeat."""
     return f"{host}-{pid}-{random.hex()}"
 
 

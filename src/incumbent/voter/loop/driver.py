@@ -54,7 +54,7 @@ from incumbent.voter.transport.frames import Read, Renew, Request, Submit
 INBOX_MAX: Final = 8192
 """The limit of waiting events. Beyond it messages are dropped, which Raft repairs, and requests are refused."""
 LEADERLESS_NS_MAX: Final = 2_000_000_000
-"""A voter that has no leader for this long ends its watches, because it does not learn of changes (P38)."""
+"""A voter that has no leader for this long ends its watches, because it does not learn of changes."""
 ROUND_EVENTS: Final = 32
 """After this many events a read round begins if requests wait for one, even if there are more events."""
 WAKING_TURNS: Final = 2
@@ -358,7 +358,7 @@ class Driver:
                     await sleep(0)
             took_ns = self._write(record)
             if took_ns >= STALL_NS:
-                self._step_all()  # handle messages before this write counts: a leader with a slow disk must learn that it was replaced (P56)
+                self._step_all()  # handle messages before this write is committed: a leader with a slow disk must learn that it was replaced
         else:
             self._metrics.writes.begin(self._clock.now_ns())
             write = asyncio.get_running_loop().run_in_executor(self._disk, self._write, record)

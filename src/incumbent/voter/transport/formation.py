@@ -9,7 +9,7 @@ A node with an empty disk never votes, and never forms a cluster alone. It takes
 
 Why every voter, and not a majority? An example: a, b and c have acknowledged a write on a and b. Then b loses its disk. With a new disk, b
 would form a majority with c, and the write would be lost. But b must also connect to a. Node a was formed with the old disk of b, so it
-refuses the new one (P55).
+rejects the new one.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
