@@ -7,6 +7,7 @@ the process exits. The async API, the blocking API and the integrations all use 
 import asyncio
 import inspect
 import sys
+from annotationlib import Format
 from collections.abc import Awaitable, Callable
 from contextlib import (
     AbstractAsyncContextManager,
@@ -104,7 +105,9 @@ def check_async(work: Any) -> None:
 
 def check_arguments(work: Callable[..., object], *names: str) -> None:
     try:
-        inspect.signature(work, follow_wrapped=is_manager(work)).bind(*names)
+        # As text, because an annotation may have a name that only type checkers see.
+        signature = inspect.signature(work, follow_wrapped=is_manager(work), annotation_format=Format.STRING)
+        signature.bind(*names)
     except TypeError as error:
         raise InvalidInput(
             "work",
