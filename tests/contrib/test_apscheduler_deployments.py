@@ -136,6 +136,20 @@ def test_job_that_nobody_can_run_is_reported_and_kept_for_a_day(new, old, clock,
     assert "removing job obsolete" in caplog.text
 
 
+def test_such_a_job_is_also_reported_if_the_other_versions_cannot_be_read(
+    new, old, clock, monkeypatch, caplog
+):
+    declare(new(shared=True), added_later, "obsolete").start(paused=True)
+    leader = leading(declare(old()))
+    monkeypatch.setattr(JobLeader, "newer_versions", lambda _: None)
+    for count, later in enumerate((HOUR, DAY + HOUR), 1):
+        clock.shift(later)
+        until(lambda count=count: len(ran) >= count)
+    assert caplog.text.count("job obsolete is due, but this process cannot run it") == 1
+    assert "removing job obsolete" not in caplog.text
+    assert leader.running
+
+
 @pytest.mark.parametrize("damage", ["deleted", "replaced"])
 def test_new_leader_restores_the_jobs_that_it_declared(new, old, clock, caplog, damage):
     other = leading(new(shared=True))

@@ -24,7 +24,10 @@ def test_byte_order_marks_and_line_ends(tmp_path: Path, encoding: str, end: str)
         (TEXT.encode("latin-1"), r"is not UTF-8 \(line 1\); save it as UTF-8"),
         (b"\n\n\xff", r"\(line 3\)"),
         (b"\xef\xbb\xbf\n\n\xff", r"\(line 3\)"),
-        *((TEXT.encode(each), "may be UTF-16; save it as UTF-8") for each in ("utf-16", "utf-16-le", "utf-32")),
+        *(
+            (TEXT.encode(each), "may be UTF-16; save it as UTF-8")
+            for each in ("utf-16", "utf-16-le", "utf-32")
+        ),
         (b"x" * 2001, "larger than 1 KiB"),
     ],
 )

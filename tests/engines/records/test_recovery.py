@@ -309,3 +309,16 @@ async def test_a_clock_that_is_centuries_ahead_leaves_epochs_for_promotions(worl
     world.wall_offset_ms = 10 * ORIGIN_MS
     await started(world)
     assert stored_meta(world).epoch < model.EPOCH_MAX * 3 // 4
+
+
+@simulated
+async def test_a_restored_backup_on_another_server_waits_for_lost_leases(world):
+    engine, *_ = await started(world, ttl=1)
+    await engine.close()
+    engine = world.engine()
+    await lead(engine, "long", ttl=40)
+    world.promote({})
+    await lead(world.engine(), ttl=1)
+    world.promote(world.server.records)
+    assert await next_token(engine, within_s=38) is None
+    assert await next_token(engine)

@@ -189,7 +189,9 @@ def _parse(path: Path, data: bytes) -> object:
         return json.loads(data)
     except json.JSONDecodeError as error:
         if error.doc.lstrip().startswith("{"):
-            raise _bad(f"{path}, line {error.lineno}: invalid JSON ({error.msg})", "correct the syntax") from error
+            raise _bad(
+                f"{path}, line {error.lineno}: invalid JSON ({error.msg})", "correct the syntax"
+            ) from error
         text = error.doc
     return _read_yaml(path, text)
 
