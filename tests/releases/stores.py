@@ -126,9 +126,10 @@ async def _redis(directory, env=None):
 
 
 @asynccontextmanager
-async def _kubernetes(directory, env=None):
+async def _kubernetes(directory, env=None, *, versions_are_times=False):
     async with KubernetesFake() as fake:
         store = fake.store
+        store.versions_are_times = versions_are_times
         store.revision, leases = _load(directory, (store.revision, []))
         store.leases |= {("default", each["metadata"]["name"]): each for each in leases}
         store.compact()
