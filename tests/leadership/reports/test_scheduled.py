@@ -2,6 +2,7 @@
 
 import json
 import math
+import pickle
 from pathlib import Path
 
 import pytest
@@ -117,3 +118,10 @@ def test_once_per_is_compared_with_the_term_of_its_previous_run(earlier, previou
         (job,) = read_jobs(cells, records, (7200 + after_s) * 1000, QueueHead(7, "a"))
         assert (job.began_ms, job.previous_duration_ms) == (7_200_000, previous_ms)
         assert (job.overdue, job.slow) == (False, is_slow)
+
+
+def test_a_job_that_release_0_8_0_has_pickled_loads_whole():
+    stored = b"\x80\x04\x957\x00\x00\x00\x00\x00\x00\x00\x8c\tincumbent\x94\x8c\x0cScheduledJob\x94\x93\x94)\x81\x94]\x94(\x8c\x01a\x94K\x01\x8c\x01h\x94K\x02\x89NNK\x03eb."
+    assert pickle.loads(stored) == ScheduledJob(
+        name="a", last_run_ms=1, host="h", next_run_ms=2, overdue=False, duration_ms=3
+    )
