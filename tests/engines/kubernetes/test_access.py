@@ -74,6 +74,23 @@ def test_a_kubeconfig_in_yaml_is_read(tmp_path: Path) -> None:
     assert open_access(place(tmp_path, YAML, "two", "mine")).namespace == "mine"
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("form", ["yaml", "json"])
+def test_a_kubeconfig_is_read_as_windows_saves_it(tmp_path: Path, form: str, encoding: str) -> None:
+    where = place(tmp_path, YAML if form == "yaml" else config(user={"token": "sesame"}))
+    (file,) = tmp_path.iterdir()
+    file.write_bytes(file.read_text().replace("\n", "\r\n").encode(encoding))
+    assert open_access(where).token() == "sesame"
+
+
+def test_a_kubeconfig_in_another_encoding_names_the_cause(tmp_path: Path) -> None:
+    where = place(tmp_path, YAML)
+    (file,) = tmp_path.iterdir()
+    file.write_bytes(f"# Zoë\n{YAML}".encode("latin-1"))
+    with pytest.raises(InvalidInput, match="is not UTF-8 or UTF-16; save it as UTF-8"):
+        open_access(where)
+
+
 @pytest.mark.parametrize(
     ("text", "says"),
     [
