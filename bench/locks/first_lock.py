@@ -40,9 +40,8 @@ async def main():
 asyncio.run(main())
 """,
     "blocking": """
-import incumbent.blocking
-from incumbent.recipes.blocking import Lock
-with incumbent.blocking.connect(url, ttl=5) as cluster, Lock(cluster, "first").hold():
+import incumbent
+with incumbent.Client(url, ttl=5).lock("first"):
     pass
 """,
 }
