@@ -17,7 +17,7 @@ PAGES = [
     ROOT / "bench" / "RESULTS.md",
     *(page for top in TOPS for page in sorted(top.rglob("*.md"))),
 ]
-GUIDE_WORDS_MAX = 48_000
+GUIDE_WORDS_MAX = 45_500
 """Of all pages outside `docs/reference/`, counted as by `wc -w`."""
 
 

@@ -64,7 +64,7 @@ lazy from incumbent.leadership.term import Guard, Term
 lazy from incumbent.net.tls import TlsFiles
 lazy from incumbent.recipes.ticks import Tick
 
-__version__ = "0.9.0.dev0"
+__version__ = "0.9.0"
 
 __all__ = [
     "UNKNOWN",

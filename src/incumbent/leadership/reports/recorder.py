@@ -31,7 +31,7 @@ class Recorder:
     """Records a history for ``incumbent check``. Pass it to an election as `listener`::
 
         recorder = incumbent.Recorder("history.jsonl")
-        election = cluster.election("jobs", listener=recorder)
+        election = client.election("jobs", listener=recorder)
 
     Threads, forked children and other processes of the same host can share the file, except on Windows, where
     each process needs its own. Nothing is buffered, so the history is usable after ``kill -9``, and there is
