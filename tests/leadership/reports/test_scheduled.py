@@ -14,6 +14,7 @@ from incumbent.leadership.reports.scheduled import (
     SCHEDULE_CELL,
     QueueHead,
     Run,
+    ScheduledJob,
     read_jobs,
     slow_time,
 )
