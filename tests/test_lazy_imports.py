@@ -37,7 +37,6 @@ REVIEWED = {
     "leadership/context.py": "the watchdog's start, whose caller gets the error",
     "leadership/hosts/death_watches.py": "the guardian's start, which is repeated after a shortage",
     "leadership/operations.py": "a caller's reports",
-    "leadership/reports/tracing.py": "modules that the application has loaded",
     "run/token_file.py": "creating the file, before the campaign",
     "system/backoff.py": ANNOTATIONS,
     "system/mounts.py": CONNECTING,
@@ -142,6 +141,37 @@ def test_only_reviewed_modules_have_lazy_imports():
         and any(getattr(each, "is_lazy", False) for each in ast.parse(path.read_text()).body)
     }
     assert found == set(REVIEWED)
+
+
+FORK_DURING_AN_IMPORT = """
+import faulthandler, os, sys, threading, time, incumbent
+client = incumbent.Client(f"local://{sys.argv[1]}/elections")
+importing = threading.Event()
+
+class SlowFinder:
+    def find_spec(self, name, *_):
+        if name.startswith("incumbent") and not importing.is_set():
+            importing.set()
+            time.sleep(0.3)
+
+sys.meta_path.insert(0, SlowFinder())
+threading.Thread(target=eval, args=[sys.argv[2], globals()]).start()
+importing.wait()
+if not os.fork():
+    faulthandler.dump_traceback_later(10, exit=True)
+    eval(sys.argv[2])
+    os._exit(0)
+sys.exit(os.wait()[1] != 0)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+@pytest.mark.parametrize("call", ["semaphore('a', 2)", "schedule('a', every=1)", "share('a', ['key'])"])
+def test_a_child_can_use_a_recipe_that_a_thread_was_importing_at_the_fork(tmp_path, call):
+    subprocess.run(
+        [sys.executable, "-c", FORK_DURING_AN_IMPORT, tmp_path, f"client.{call}"], check=True, timeout=30
+    )
 
 
 @pytest.mark.slow
