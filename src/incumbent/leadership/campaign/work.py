@@ -105,8 +105,10 @@ def check_async(work: Any) -> None:
 
 def check_arguments(work: Callable[..., object], *names: str) -> None:
     try:
-        # As text, because an annotation may have a name that only type checkers see.
-        signature = inspect.signature(work, follow_wrapped=is_manager(work), annotation_format=Format.STRING)
+        # An annotation may have a name that only type checkers see.
+        signature = inspect.signature(
+            work, follow_wrapped=is_manager(work), annotation_format=Format.FORWARDREF
+        )
         signature.bind(*names)
     except TypeError as error:
         raise InvalidInput(
