@@ -79,7 +79,7 @@ def test_what_the_servers_are_held_to_is_there() -> None:
 
 
 def test_everything_that_can_be_required_is_explained() -> None:
-    assert [each.name for each in fields(Guarantees) if each.type == "bool"] == list(MEANINGS)
+    assert [each.name for each in fields(Guarantees) if each.type is bool] == list(MEANINGS)
 
 
 if __name__ == "__main__":

@@ -160,6 +160,5 @@ def test_importing_the_registry_imports_no_engine() -> None:
     )
     out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     assert set(json.loads(out)) == {
-        f"incumbent.engines.{m}"
-        for m in ("api", "examination", "url", "sentinel_url", "socket_url", "registry", "required")
+        f"incumbent.engines.{m}" for m in ("api", "url", "sentinel_url", "socket_url", "registry", "required")
     }

@@ -27,7 +27,7 @@ GROUPS_PER_PAGE_MAX = 1000
 TTL_MIN_S = 0.05
 TTL_MAX_S = 3600.0
 
-type Ref = bytes
+Ref = bytes
 """A serializable, versioned reference to a session, of at most 4 KiB.
 
 Keep it secret, because any process can end the session with it.

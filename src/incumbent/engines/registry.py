@@ -17,7 +17,7 @@ from importlib.util import find_spec
 from types import ModuleType
 from typing import Any, Final, cast
 from urllib.parse import urlencode
-lazy from importlib.metadata import entry_points
+lazy import importlib.metadata
 
 from incumbent.engines.api import Ender, Engine, Guarantees
 from incumbent.engines.required import adapt_engine, adapt_settings
@@ -321,6 +321,6 @@ def _find(scheme: str) -> tuple[str, str]:
 
 def _registered() -> dict[str, tuple[str, str]]:
     found: dict[str, tuple[str, str]] = {}
-    for point in entry_points(group=ENTRY_POINT_GROUP):
+    for point in importlib.metadata.entry_points(group=ENTRY_POINT_GROUP):
         found.setdefault(point.name, (point.module, point.attr))
     return found

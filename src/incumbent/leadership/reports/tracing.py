@@ -4,15 +4,15 @@ import os
 import sys
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
-from typing import Final
-
-lazy from opentelemetry import context
-lazy from opentelemetry.context import Context
-lazy from opentelemetry.trace import Span, Status, StatusCode, get_tracer, set_span_in_context
+from typing import TYPE_CHECKING, Final
 
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.results import Handover, ResultCode
 from incumbent.leadership.support.environment import log
+
+if TYPE_CHECKING:
+    from opentelemetry.context import Context
+    from opentelemetry.trace import Span
 
 DISABLED_VARIABLE: Final = "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"
 
@@ -37,6 +37,8 @@ class CampaignSpans:
     """
 
     def __init__(self, election: str, candidate: str) -> None:
+        from opentelemetry import context
+
         self._parent = context.get_current()
         self._attributes = {"incumbent.election": election, "incumbent.candidate": candidate}
         self._span: Span | None = _start("incumbent.campaign", self._attributes, self._parent)
@@ -49,6 +51,8 @@ class CampaignSpans:
         if event.kind is EventKind.JEOPARDY:
             span.add_event("renewal overdue")
         elif event.kind is EventKind.ELECTED:
+            from opentelemetry.trace import set_span_in_context
+
             span.set_attribute("incumbent.elected", value=True)
             self.close()
             # As text, because many backends store numbers as doubles.
@@ -106,8 +110,12 @@ def _describe(span: Span, result: Handover) -> None:
 
 
 def _start(name: str, attributes: dict[str, str], parent: Context | None) -> Span:
+    from opentelemetry.trace import get_tracer
+
     return get_tracer("incumbent").start_span(name, parent, attributes=attributes)
 
 
 def _fail(span: Span, description: str) -> None:
+    from opentelemetry.trace import Status, StatusCode
+
     span.set_status(Status(StatusCode.ERROR, description))
