@@ -88,7 +88,9 @@ async def serve(
         config.load()
     except OSError as error:
         raise InvalidInput(
-            "--tls-certificate", f"the certificate or its key cannot be loaded ({error})", "pass PEM files"
+            "--tls-certificate",
+            f"the certificate or its key cannot be loaded ({error})",
+            "pass PEM files, saved as UTF-8",
         ) from error
     server = _EmbeddedUvicorn(config)
     with _bind(settings.listen) as listener:

@@ -84,7 +84,9 @@ class ClientTls:
 
 def _unusable(option: str, files: str, error: OSError) -> InvalidInput:
     key = "" if option == "tls_ca" else ", and its unencrypted key with tls_key"
-    return InvalidInput(option, f"{files} cannot be used: {error}", f"specify a readable PEM file{key}")
+    return InvalidInput(
+        option, f"{files} cannot be used: {error}", f"specify a readable PEM file in UTF-8{key}"
+    )
 
 
 def checking_context(authorities: str | None = None, *, inline: str | None = None) -> ssl.SSLContext:

@@ -314,13 +314,15 @@ def _load(files: TlsFiles) -> tuple[ssl.SSLContext, ssl.SSLContext]:
             raise InvalidInput(
                 "tls_certificate",
                 f"{files.certificate} with {files.key} cannot be used: {error}",
-                "specify a PEM certificate and its unencrypted PEM key (tls_key)",
+                "specify a PEM certificate and its unencrypted PEM key (tls_key), saved as UTF-8",
             ) from error
         try:
             context.load_verify_locations(files.ca)
         except (OSError, ssl.SSLError) as error:
             raise InvalidInput(
-                "tls_ca", f"{files.ca} cannot be used: {error}", "specify a file of PEM certificates"
+                "tls_ca",
+                f"{files.ca} cannot be used: {error}",
+                "specify a file of PEM certificates, saved as UTF-8",
             ) from error
     server.num_tickets = 0  # a resumed session could outlast a replaced certificate
     return server, client

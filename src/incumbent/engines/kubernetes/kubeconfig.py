@@ -259,7 +259,9 @@ def _loading(part: KubeconfigPart, name: str) -> Iterator[None]:
     try:
         yield
     except (OSError, ValueError) as error:  # a bad certificate is an OSError too
-        raise part.invalid(name, f"cannot be used: {error}", "use valid PEM certificates and keys") from error
+        raise part.invalid(
+            name, f"cannot be used: {error}", "use valid PEM certificates and keys, saved as UTF-8"
+        ) from error
 
 
 def _named(configs: Sequence[KubeconfigPart], listed: str, kind: str, name: str) -> KubeconfigPart:

@@ -183,7 +183,9 @@ def _context(tls: ClientTls) -> ssl.SSLContext:
     try:
         return tls.blocking_context()
     except InvalidInput as error:  # the URL may spell the option differently
-        raise InvalidInput("url", f"the TLS file {error.problem}", "specify readable PEM files") from error
+        raise InvalidInput(
+            "url", f"the TLS file {error.problem}", "specify readable PEM files in UTF-8"
+        ) from error
 
 
 def _offers_tls(connection: socket.socket) -> bool:
