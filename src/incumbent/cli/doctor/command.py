@@ -165,7 +165,7 @@ def _proposed(proposal: Proposal, guarantees: Guarantees) -> list[tuple[str, str
     return [
         (
             "TTL",
-            f"{proposal.ttl_s:g} s proposed: {believed}; a call may take {proposal.call_timeout_s:.2f} s",
+            f"at least {proposal.ttl_s:g} s, and more to survive a restart. At that minimum, {believed}; a call may take {proposal.call_timeout_s:.2f} s",
         ),
         ("failover", f"{silent}, {proposal.failover_proven_s:.2f} s {how}"),
         ("", f"{proposal.release_delay_s:g} s of it is the release delay, which fenced=True removes"),
