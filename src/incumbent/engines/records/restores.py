@@ -9,6 +9,7 @@ Terms:
     owner          The only server on which the data may be changed. A copy still names the original as its owner.
     address        How a client reached a server. A server and its replacement have the same one. It is empty with
                    `standby=none`, where only an operator may resolve a replacement or a loss.
+    group          An election's queue.
     session        A holder's lease. Each renewal gives its record a new version.
     incarnation    The highest part of a token. Only a bump raises it: an operator's `incumbent engine bump`.
     epoch          The next part. It rises with each takeover, recovery and bump. A group's counter is the lowest part.
@@ -39,7 +40,8 @@ The state isn't stored. It follows from each response and from what this client 
                                                            an epoch above all that it has seen   watching
     stranded   A loss elsewhere, or on a former owner      IncarnationChanged                    owner, after a bump
 
-`_verify` classifies a response, `_take_over` acts on it, and `check` and `check_wait` raise in the last three states.
+`_verify` classifies a response, and `_take_over` acts on it. `check` and `check_wait` raise in "waiting", "lost" and
+"stranded". `follows_promotions` means that the user's `standby` option lets any writable replica take over.
 
 An idle primary looks like a dead one, so by default a server only takes over at a recorded address of the owner. The
 records must first stay unchanged for the longest session's time. That keeps two servers that share their writes from
@@ -432,7 +434,7 @@ class VerifiedStore:
         known = self._intact
         # This client's own knowledge only counts for the same data, and unless a later owner may exist.
         if meta.uuid == known.uuid and meta.era <= known.era:
-            # The record may lack this address, because release 0.4.0 drops the list.
+            # The record may lack this address, because an early release may have written it without the list.
             if (known.server, view.address) in self._reached:
                 return True
             if known.server != meta.server:  # an outdated copy, which lists an earlier owner's addresses
