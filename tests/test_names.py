@@ -26,7 +26,7 @@ SRC = ROOT / "src" / "incumbent"
 
 # The blocking face has the same public names as the asynchronous one: `incumbent.blocking.Election` is `incumbent.Election`
 # for threads.
-BLOCKING = "blocking.py"
+BLOCKING = ("blocking.py", "blocking_lock.py")
 SHARED_ON_PURPOSE = {
     "Cell": "public in incumbent.engines.api and in incumbent.check.models",
     "Check": "public in each module of incumbent.fencing, as fencing.redis.Check",
@@ -72,7 +72,7 @@ def shared(root: Path) -> dict[str, list[str]]:
     """The class names that more than one module defines, but for those that are to be the same."""
     found = {}
     for name, places in classes(root).items():
-        counted = {place for place in places if Path(place).name != BLOCKING}
+        counted = {place for place in places if Path(place).name not in BLOCKING}
         if len(counted) > 1 and name not in SHARED_ON_PURPOSE:
             found[name] = places
     return found

@@ -31,8 +31,8 @@ async def test_a_campaign(counts, tmp_path):
 @pytest.mark.parametrize(
     ("url", "opener"),
     [
-        ("cluster://127.0.0.1:1", "cluster.remote.open_remote"),
-        ("cluster://{tmp}?cluster=c&node=a&peers=a@127.0.0.1:1", "cluster.voter_link.open_engine"),
+        ("cluster://127.0.0.1:1", "cluster.open_remote"),
+        ("cluster://{tmp}?cluster=c&node=a&peers=a@127.0.0.1:1", "cluster.start_voter"),
         ("etcd://127.0.0.1:1", "etcd.engine.EtcdEngine.open"),
         ("kubernetes://jobs?kubeconfig={tmp}/config", "kubernetes.engine.KubernetesEngine.open"),
         ("postgresql://127.0.0.1:1/app", "postgres.engine.PostgresEngine.open"),

@@ -327,8 +327,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "listeners are called on the loop",
         CONNECT,
-        "SystemRandom(), dispatcher.tell, wall_ms, process_identity)",
-        "SystemRandom(), wall_ms=wall_ms, process=process_identity)",
+        "SystemRandom(), dispatcher.tell, clocks.wall_ms, process_identity)",
+        "SystemRandom(), wall_ms=clocks.wall_ms, process=process_identity)",
         (suite(TELLING),),
         promises=("P21",),
     ),
