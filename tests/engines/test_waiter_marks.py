@@ -3,7 +3,7 @@
 import asyncio
 import secrets
 from contextlib import AsyncExitStack, aclosing
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -17,6 +17,7 @@ from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.session_requests import SessionRequests
 from incumbent.errors import MemberGone, OutcomeUnknown
 from incumbent.kv.api import DeleteRange, Range, Txn
+from incumbent.net.http import HttpConnection
 from tests.engines.etcd import engines as on_etcd
 from tests.engines.etcd.service import serving
 from tests.engines.etcd.test_logins import CHEAP, RIGHTS, add_user
@@ -326,6 +327,32 @@ async def test_on_etcd_a_waiter_does_not_depend_on_watches_that_have_to_catch_up
     ):  # before a replacement
         await anext(wakes)
         await engine.leave(holder)
+        await anext(wakes)
+
+
+@pytest.mark.slow
+@only("etcd")
+async def test_on_etcd_every_watch_of_a_stream_starts_although_its_request_arrives_late(clients, monkeypatch):
+    """Go's HTTP server discards what the gateway hasn't read when the first response is ready."""
+    send = HttpConnection.send
+
+    async def send_slowly(connection, method, host, target, headers, body):
+        if target != "/v3/watch":
+            return await send(connection, method, host, target, headers, body)
+        with patch.object(connection._writer, "write") as write:
+            await send(connection, method, host, target, headers, body)
+        request = write.call_args.args[0]
+        for start in range(0, len(request), 10):
+            connection._writer.write(request[start : start + 10])
+            await asyncio.sleep(0.01)
+        return None
+
+    monkeypatch.setattr(HttpConnection, "send", send_slowly)
+    engine = await clients.connect()
+    await clients.stand(engine)
+    _, waiter, answer = await clients.stand(engine)
+    await engine.leave(waiter)  # its own key is in the second request
+    async with asyncio.timeout(8), aclosing(engine.watch("g", answer.cursor)) as wakes:
         await anext(wakes)
 
 

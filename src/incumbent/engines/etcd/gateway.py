@@ -180,6 +180,8 @@ class Gateway:
         token = await self.logged_in(LOGIN_S_MAX)
         # etcd ends a stream that asks for it once its member has lost the leader.
         headers = {**_headers(token), "Grpc-Metadata-hasleader": "true"}
+        # On a connection that it may reuse, Go discards the unread requests in the body when it sends the first response.
+        headers["Connection"] = "close"
         connection: HttpConnection | None = None
         try:
             async with self._openings, ResponseTimeout(self.attempt_s):
