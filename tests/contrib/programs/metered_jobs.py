@@ -72,7 +72,7 @@ def beat():
     app.send_task = hang
     scheduler = Scheduler(app)
     while True:
-        time.sleep(scheduler.tick())
+        time.sleep(max(scheduler.tick(), 0))  # Celery subtracts its drift, and its own loop allows for that
 
 
 if __name__ == "__main__":
