@@ -15,7 +15,7 @@ from incumbent.contrib.celery import Scheduler
 from incumbent.contrib.prometheus import instrument
 
 
-def hang(*_):
+def hang(*_, **__):
     threading.Event().wait()
 
 
