@@ -67,7 +67,16 @@ def test_no_mutant_uses_an_undefined_name(tmp_path: Path) -> None:
     """A NameError would kill the mutant whatever the tests check."""
     for number, mutant in enumerate(MUTANTS):
         (tmp_path / f"{number}.py").write_text(mutated(mutant, ROOT))
-    ruff = [sys.executable, "-m", "ruff", "check", "--isolated", "--no-cache", "--select=F821"]
+    ruff = [
+        sys.executable,
+        "-m",
+        "ruff",
+        "check",
+        "--isolated",
+        "--no-cache",
+        "--select=F821",
+        "--target-version=py315",
+    ]
     found = subprocess.run([*ruff, "--output-format=json", tmp_path], capture_output=True, check=False)
     undefined = {
         MUTANTS[int(Path(at["filename"]).stem)].name: at["message"] for at in json.loads(found.stdout)
