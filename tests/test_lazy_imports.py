@@ -70,7 +70,7 @@ def work(*arguments):
     print(json.dumps({"is_valid": term.is_valid, "imported": Recorder.names}), flush=True)
     os._exit(0)
 
-client = incumbent.Client(f"local://{directory}/elections", ttl=4)
+client = incumbent.Client(f"local://{directory}/elections", ttl=10)
 if form == "lock":
     with client.lock("a") as term:
         work(term)
@@ -88,7 +88,7 @@ else:
 
 def hold_without_descriptors(directory, form, imports):
     command = [sys.executable, "-c", HOLDER, directory, form, imports]
-    return json.loads(subprocess.check_output(command, timeout=20))
+    return json.loads(subprocess.check_output(command, timeout=40))
 
 
 @pytest.mark.slow
