@@ -32,11 +32,9 @@ REVIEWED = {
     "engines/registry.py": CONNECTING,
     "engines/required.py": ANNOTATIONS,
     "guardian/__main__.py": "its start",
-    "leadership/blocking/blocking.py": ANNOTATIONS,
-    "leadership/connect.py": f"{CONNECTING}, and a caller's list of elections",
+    "leadership/connect.py": CONNECTING,
     "leadership/context.py": "the watchdog's start, whose caller gets the error",
     "leadership/hosts/death_watches.py": "the guardian's start, which is repeated after a shortage",
-    "leadership/operations.py": "a caller's reports",
     "run/token_file.py": "creating the file, before the campaign",
     "system/backoff.py": ANNOTATIONS,
     "system/mounts.py": CONNECTING,
@@ -132,7 +130,10 @@ with client.lock("a") as second:
 
 @pytest.mark.slow
 def test_only_reviewed_modules_have_lazy_imports():
-    """Before you add one, check that no timer, background task, `except` or `finally` uses it."""
+    """Before you add one, check that no timer, background task, `except` or `finally` uses it.
+
+    After connecting, its first use also needs `delaying_forks`.
+    """
     found = {
         path.relative_to(SRC).as_posix()
         for package in RUNS_DURING_A_TERM
@@ -146,16 +147,22 @@ def test_only_reviewed_modules_have_lazy_imports():
 FORK_DURING_AN_IMPORT = """
 import faulthandler, os, sys, threading, time, incumbent
 client = incumbent.Client(f"local://{sys.argv[1]}/elections")
+client.election("connected").leader()
 importing = threading.Event()
 
 class SlowFinder:
     def find_spec(self, name, *_):
-        if name.startswith("incumbent") and not importing.is_set():
+        if name.startswith(sys.argv[3]) and not importing.is_set():
             importing.set()
             time.sleep(0.3)
 
 sys.meta_path.insert(0, SlowFinder())
-threading.Thread(target=eval, args=[sys.argv[2], globals()]).start()
+
+def first_use():
+    eval(sys.argv[2])
+    importing.set()  # in case it imports nothing
+
+threading.Thread(target=first_use).start()
 importing.wait()
 if not os.fork():
     faulthandler.dump_traceback_later(10, exit=True)
@@ -167,11 +174,20 @@ sys.exit(os.wait()[1] != 0)
 
 @pytest.mark.slow
 @pytest.mark.linux
-@pytest.mark.parametrize("call", ["semaphore('a', 2)", "schedule('a', every=1)", "share('a', ['key'])"])
-def test_a_child_can_use_a_recipe_that_a_thread_was_importing_at_the_fork(tmp_path, call):
-    subprocess.run(
-        [sys.executable, "-c", FORK_DURING_AN_IMPORT, tmp_path, f"client.{call}"], check=True, timeout=30
-    )
+@pytest.mark.parametrize(
+    ("call", "slow_module"),
+    [
+        ("semaphore('a', 2)", "recipes"),
+        ("schedule('a', every=1)", "recipes"),
+        ("share('a', ['key'])", "recipes"),
+        ("elections()", "leadership"),
+        ("election('a').operations.why()", "leadership"),
+        ("election(f'a{os.getpid()}', on_stuck='kill').run(lambda term: None)", "guardian.wire"),
+    ],
+)
+def test_a_child_can_use_a_feature_that_a_thread_was_importing_at_the_fork(tmp_path, call, slow_module):
+    arguments = [tmp_path, f"client.{call}", f"incumbent.{slow_module}"]
+    subprocess.run([sys.executable, "-c", FORK_DURING_AN_IMPORT, *arguments], check=True, timeout=30)
 
 
 @pytest.mark.slow
