@@ -75,6 +75,7 @@ def test_a_kill_a_stop_and_a_drain_do_not_wait_for_the_ttl(engine, tmp_path):
     fleet.check_items()
 
 
+@pytest.mark.peak
 @pytest.mark.parametrize("engine", EVERY)
 def test_the_most_keys_run_on_one_worker_and_on_ten(engine, tmp_path):
     (tmp_path / "server").mkdir()
