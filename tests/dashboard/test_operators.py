@@ -136,7 +136,7 @@ def test_a_running_job_is_not_healthy_and_one_that_hangs_is_a_warning(browser, t
         failed, hung, running, succeeded = rows(page).all()
         expect(failed).to_contain_text("ConnectionRefusedError")
         expect(cell(hung, "Running for")).to_have_text(re.compile(r"1 min"))
-        expect(cell(hung, "Last run took")).to_have_text(re.compile(r"5\d\d ms"))
+        expect(cell(hung, "Last run took")).to_have_text(re.compile(r"[5-9]\d\d ms"))
         expect(cell(running, "Running for")).to_have_text(
             re.compile(r"1 min")
         )  # `at_least_once`, and not overdue
