@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.multiprocess import MultiProcessCollector
 
 import incumbent.blocking
+from incumbent.contrib.job_leader import STEP_S_MAX
 from incumbent.server.http import TEXT, StatusServer
 from tests.contrib.differential import until
 from tests.incidents.alerts import RULES
@@ -116,7 +117,7 @@ def test_only_the_leading_worker_of_a_shared_directory_exports_a_failing_job(tmp
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(900)
 def test_prometheus_fires_the_alert_for_each_kind_of_stuck_job_and_for_no_other(tmp_path):
     jobs = ("healthy", "hung", "ended", "blocked", "apscheduler", "apscheduler_loop", "beat")
     stuck = {
@@ -144,7 +145,9 @@ def test_prometheus_fires_the_alert_for_each_kind_of_stuck_job_and_for_no_other(
         hand_over(hosts[0].url)
         until(lambda: hosts[0].next_run("former_leader"))
 
-        until(lambda: alerted() >= stuck, 420)
+        # The three beats hang in turn. The last one's run counts as running for the rule's range, and then `for` begins.
+        last_alert_s = 3 * STEP_S_MAX + 120 + 120
+        until(lambda: alerted() >= stuck, last_alert_s + 120)
         assert alerted() == stuck
         assert running <= alerted("IncumbentJobSlow") - alerted("IncumbentJobOverdue")
         assert ("schedule/ended", "") in alerted("IncumbentJobOverdue")
