@@ -24,7 +24,8 @@ from tests.servers.prometheus import prometheus
 pytestmark = [pytest.mark.slow, pytest.mark.linux, pytest.mark.timeout(240)]
 
 PROGRAM = Path(__file__).parent / "programs" / "nightly_worker.py"
-START_S = 15
+START_S = 40
+"""For six workers and their guardians. Beside the other steps of the release check, they have needed 30 s."""
 JOBS = {
     # the outcome, what the commands print, and the dashboard's label
     "succeeds": ("succeeded", r"succeeded after \d\.\d s", "Succeeded"),
