@@ -12,7 +12,7 @@ import pytest
 import uv
 
 from incumbent import __version__
-from tests.examples import ROOT, blocks, programs
+from tests.examples import ROOT, blocks
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -28,6 +28,16 @@ def clean(home: Path) -> dict[str, str]:
         name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "INCUMBENT_"))
     }
     return kept | {"HOME": str(home)}
+
+
+def first_line(environment: Path, program: str, home: Path) -> str:
+    command = [environment / "python", "-u", "-c", program]
+    with subprocess.Popen(command, cwd=home, env=clean(home), stdout=subprocess.PIPE, text=True) as running:
+        try:
+            assert running.stdout
+            return running.stdout.readline()
+        finally:
+            running.kill()
 
 
 @pytest.fixture(params=["wheel", "sdist", "git"])
@@ -63,19 +73,13 @@ def test_an_installed_release_works(environment: Path, tmp_path: Path) -> None:
     assert run(environment / "incumbent", "--version", cwd=tmp_path).startswith("incumbent ")
     report = json.loads(run(environment / "incumbent", "demo", "--rounds", "1", "--json", cwd=tmp_path))
     assert report["verdict"] == "ok"
-    (program,) = programs(ROOT / "README.md")
-    with subprocess.Popen(
-        [environment / "python", "-u", program.save(tmp_path)],
-        cwd=tmp_path,
-        env=clean(tmp_path),
-        stdout=subprocess.PIPE,
-        text=True,
-    ) as running:
-        try:
-            assert running.stdout
-            assert running.stdout.readline().startswith("leading with token ")
-        finally:
-            running.kill()
+    election, lock, schedule, share = blocks(ROOT / "README.md", "python")
+    set_up = election.partition("def work")[0]
+    schedule = schedule.replace('"1h"', '"1s"')
+    assert first_line(environment, election, tmp_path).startswith("leading with token ")
+    assert first_line(environment, set_up + lock, tmp_path).startswith("shipping order 17 with token ")
+    assert first_line(environment, set_up + schedule, tmp_path).startswith("reporting until ")
+    assert re.search("acme|globex", first_line(environment, set_up + share, tmp_path))
 
 
 @pytest.mark.long
