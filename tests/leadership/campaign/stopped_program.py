@@ -73,6 +73,12 @@ async def holds_async(hold):
         await awaits(getattr(value, "term", value))
 
 
+async def holds_and_stays(hold):
+    """Like Ctrl-C, a SystemExit that arrives while asyncio closes its loop makes Python print a traceback."""
+    await holds_async(hold)
+    await asyncio.sleep(999)
+
+
 def schedule():
     return incumbent.recipes.blocking.Schedule(client, "x", at=once, wall=clock)
 
@@ -97,7 +103,7 @@ RUNS = {
 
 def block():
     hold = BLOCKS[KIND.removeprefix("async ")]()
-    return in_task(holds_async, hold) if KIND.startswith("async") else partial(holds, hold)
+    return in_task(holds_and_stays, hold) if KIND.startswith("async") else partial(holds, hold)
 
 
 def lifespan():
