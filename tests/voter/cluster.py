@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from incumbent.consensus.api import Role, Timing
@@ -24,6 +25,8 @@ STEADY = Timing(
     heartbeat_ns=20 * MS, election_timeout_min_ns=30_000 * MS, election_timeout_max_ns=31_000 * MS
 )
 """No pause of the machine or its disk changes the leader. The default for a lone voter. See `campaign_now`."""
+SHARED = replace(STEADY, election_timeout_min_ns=600_000 * MS, election_timeout_max_ns=601_000 * MS)
+"""For voters that several tests share. Their loop stands still between two tests, for minutes in the release check."""
 CLUSTER = "app"
 
 
@@ -70,7 +73,7 @@ class Cluster:
     async def start(self, *names: str) -> None:
         async with asyncio.timeout(10):
             await asyncio.gather(*map(self._start, names or self.names))
-            while self.timing is STEADY and not self.leaders():
+            while self.timing in (STEADY, SHARED) and not self.leaders():
                 await self._campaign(self.voters[self.names[0]].driver)
 
     async def _campaign(self, driver: Driver) -> None:

@@ -13,7 +13,7 @@ from incumbent.engines.cluster.voter_link import VoterLink
 from incumbent.errors import WatchLost
 from incumbent.ids import DEFAULT_PROTOCOL, Revision
 from incumbent.voter.voter import Voter
-from tests.voter.cluster import CLUSTER, STEADY, Cluster
+from tests.voter.cluster import CLUSTER, SHARED, Cluster
 
 NAMES = ("a", "b", "c")
 
@@ -90,7 +90,7 @@ class ClusterService:
 @asynccontextmanager
 async def steady_cluster(path: Path, protocol: str = DEFAULT_PROTOCOL) -> AsyncIterator[Cluster]:
     """A busy machine doesn't change its leader, which would extend every lease and leave a write's outcome unknown."""
-    cluster = Cluster(path, *NAMES, timing=STEADY, protocol=protocol)
+    cluster = Cluster(path, *NAMES, timing=SHARED, protocol=protocol)
     try:
         await cluster.start()
         await cluster.leader()
