@@ -12,6 +12,14 @@ from tests.contrib.test_django import SQLITE, exit_code, project
 from tests.run.hosts import hosts_in, is_alive, until_written
 from tests.run.test_once_per import HOUR, claim, invocation, on_cluster
 
+WITH_LONG_RELEASE_DELAY = """
+import runpy
+from incumbent.leadership import election
+election.RELEASE_DELAY_S = 5.0
+runpy.run_module("incumbent", run_name="__main__")
+"""
+"""The `incumbent` command. The real delay of a second can end before the next process has started."""
+
 
 def test_host_that_loses_the_race_is_quiet_even_if_the_winner_is_slow(caplog):
     async def scenario(cluster):
@@ -56,11 +64,11 @@ def test_quiet_host_reports_a_run_that_is_lost_behind_a_hung_one(wait, tmp_path)
 
 
 @pytest.mark.slow
-@pytest.mark.timing  # the election is free a second after the kill
+@pytest.mark.timing  # the election is free five seconds after the kill
 def test_run_behind_a_killed_one_does_not_claim_that_it_is_alive(tmp_path):
     with hosts_in(tmp_path) as hosts:
         options = ("--once-per", "100ms", "--quiet")
-        unfenced = [hosts.python, "-m", "incumbent", "run", *options, hosts.url, "e", "--"]
+        unfenced = [hosts.python, "-c", WITH_LONG_RELEASE_DELAY, "run", *options, hosts.url, "e", "--"]
         script = f"sleep 0.1; echo >{tmp_path}/started; exec sleep 600"
         killed = subprocess.Popen([*unfenced, "sh", "-c", script])
         hosts.started.append(killed)
