@@ -12,9 +12,15 @@ pytestmark = [pytest.mark.long, pytest.mark.linux, pytest.mark.timeout(480)]
 TOPOLOGIES = discover()
 
 
+def case(topology, scenario):
+    name = f"{topology.name}-{scenario}"
+    # On MySQL, a job's start and a takeover's wait use over half of the bound on an idle machine.
+    needs_idle_machine = name.startswith("mysql-") and name.endswith("-cron")
+    return pytest.param(topology, scenario, id=name, marks=[pytest.mark.timing] if needs_idle_machine else [])
+
+
 def cases(field, only=None):
-    named = {f"{t.name}-{name}": (t, name) for t in TOPOLOGIES for name in getattr(t, field)}
-    found = [pytest.param(*case, id=name) for name, case in named.items() if only is None or case[1] in only]
+    found = [case(t, name) for t in TOPOLOGIES for name in getattr(t, field) if only is None or name in only]
     return pytest.mark.parametrize(("topology", "scenario"), found)
 
 
