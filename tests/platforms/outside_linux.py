@@ -124,6 +124,7 @@ def test_demo_does_not_pick_a_reserved_port(tmp_path):
 
 
 def test_demo():
+    """Under Wine 8 this can fail with a port "in use": Wine keeps the sockets of a process that is killed inside `select`."""
     done = command("demo", "--rounds", "1", "--json")
     assert done.returncode == 0, done.stdout + done.stderr
 
