@@ -3,7 +3,7 @@
 import pytest
 
 from incumbent.errors import Compacted
-from tests.recipes.partition_logs.nodes import append, call, running
+from tests.recipes.partition_logs.nodes import append, call, first_from, running
 from tests.releases import formats, outcomes, systems
 from tests.releases.processes import free_address, held
 from tests.releases.test_stored_recipes import restart_and_write
@@ -22,7 +22,7 @@ async def test_partition_logs_read_the_archive_and_the_journal_of_format_2(tmp_p
         for number, records in enumerate(partitions):
             assert await append(client, number, "new") > records[-1][0]
             for offset, line in records:
-                assert (await call(client, number, "read", offset))[0] == [offset, line]
+                assert await first_from(client, number, offset) == [offset, line]
 
 
 async def test_standby_continues_from_the_extended_format(tmp_path):
@@ -37,7 +37,7 @@ async def test_truncated_log_keeps_its_start_and_its_records(version, tmp_path):
     async with running(tmp_path / "data") as nodes, nodes.client() as client:
         assert await append(client, 0, "new") > records[-1][0]
         for offset, line in records:
-            assert (await call(client, 0, "read", offset))[0] == [offset, line]
+            assert await first_from(client, 0, offset) == [offset, line]
         with pytest.raises(Compacted):
             await call(client, 0, "read", deleted)
 

@@ -147,6 +147,14 @@ async def read(client, partition, count, within_s=30):
     return [line for _, line in found]
 
 
+async def first_from(client, partition, offset, within_s=30):
+    """The offset and line of the next record. A read finds none until a new leader knows that it is committed."""
+    async with asyncio.timeout(within_s):
+        while not (found := await call(client, partition, "read", offset)):
+            pass
+    return found[0]
+
+
 async def fill(client, name, count=6):
     for partition in range(count):
         await append(client, partition, f"{name} {partition}")

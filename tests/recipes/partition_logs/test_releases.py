@@ -14,13 +14,13 @@ from incumbent.recipes.log.releases import PREVIOUS_RELEASE
 from incumbent.recipes.partition_logs.frames import CODEC, VERSION, LogFrame, NodeFollows, Unwelcome
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import NodeStream
-from tests.recipes.partition_logs.nodes import append, assert_lines, call, fill, read, running
+from tests.recipes.partition_logs.nodes import append, assert_lines, call, fill, first_from, read, running
 from tests.releases.trees import released_env
 
 FIRST_FRAME_OF_0_8_0 = ["node", 1, "lines", "b", "disk", "id", True, 1, "a"]
 OLD_NODE = """
 import asyncio, pathlib, sys
-from tests.recipes.partition_logs.nodes import Nodes
+from tests.recipes.partition_logs.nodes import first_from, Nodes
 path, name, address = sys.argv[1:]
 nodes = Nodes(pathlib.Path(path))
 nodes.addresses[name] = address
@@ -97,7 +97,7 @@ async def test_old_journals_keep_all_records_without_a_comparison(tmp_path, star
         await fill(client, "new")
         kept = await append(client, 0, "kept")
         await call(client, 0, "truncate", kept)
-        assert (await call(client, 0, "read", kept))[0] == [kept, "kept"]
+        assert await first_from(client, 0, kept) == [kept, "kept"]
         for number in range(1, 6):
             assert await read(client, number, 2) == [f"old {number}", f"new {number}"]
         assert "disagree" not in caplog.text

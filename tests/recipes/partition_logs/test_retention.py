@@ -4,7 +4,15 @@ import pytest
 
 from incumbent.errors import Compacted, InvalidInput
 from incumbent.recipes.partition_logs import archive, following, journal, leading, retention
-from tests.recipes.partition_logs.nodes import append, assert_lines, call, fill, records_of, running
+from tests.recipes.partition_logs.nodes import (
+    append,
+    assert_lines,
+    call,
+    fill,
+    first_from,
+    records_of,
+    running,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -33,7 +41,7 @@ async def test_truncation_survives_restarts_and_reaches_a_replica_that_was_away(
         await nodes.in_sync("b", "c")
         await append(client, 0, "four")
         await nodes.stop("b")
-        assert (await call(client, 0, "read", kept))[0] == [kept, "three"]
+        assert await first_from(client, 0, kept) == [kept, "three"]
         with pytest.raises(Compacted, match=f"starts at offset {kept}"):
             await call(client, 0, "read", kept - 1)
 
