@@ -52,7 +52,8 @@ def defer(namespace, statement):
         sys.modules[namespace["__name__"]].__class__ = LazyModule
     source, _, names = statement.partition("import ")
     for each in filter(None, map(str.strip, names.strip("()").split(","))):
-        namespace["__builtins__"].statements[each.split()[-1]] = f"{source}import {each}"
+        name = each.split()[-1].partition(".")[0]  # `import a.b` binds `a`
+        namespace["__builtins__"].statements[name] = f"{source}import {each}"
 
 
 class LazyNames(dict):
