@@ -14,8 +14,8 @@ from tests.mutants.laboratory import ROOT
 from tests.mutants.mutant import Killer, Mutant
 
 RESULTS: Final = ROOT / ".cache" / "mutants.json"
-KEPT_MAX: Final = 2_000
-"""Rows; the oldest are forgotten."""
+KEPT_MAX: Final = 5_000
+"""Rows; the oldest are forgotten. A whole run needs one for each mutant and one for each killer."""
 type Row = dict[str, str | int | float]
 
 
