@@ -153,9 +153,11 @@ def test_celery_command_hides_the_setting_of_an_app_that_never_imports_incumbent
 
 SETTINGS = """
 import os
+import django
 INSTALLED_APPS = ["incumbent.contrib.django"]
 INCUMBENT_URL = os.environ["INCUMBENT_URL"]
-ADMINS, ALLOWED_HOSTS, ROOT_URLCONF, SECRET_KEY = ["ops@example.com"], ["*"], "__main__", "k"
+ADMINS = ["ops@example.com" if django.VERSION >= (6,) else ("Ops", "ops@example.com")]
+ALLOWED_HOSTS, ROOT_URLCONF, SECRET_KEY = ["*"], "__main__", "k"
 EMAIL_BACKEND = "django.core.mail.backends.console.EmailBackend"
 """
 PROJECT = """

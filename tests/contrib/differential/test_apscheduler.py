@@ -455,10 +455,18 @@ class Trial:
                 scheduler.add_job(remind, run_date=when, args=[f"once-{len(self.history)}-{number}"])
             self.step()
 
+    def trigger_for_edit(self):
+        """A standby rejects a job in memory that has a single run left."""
+        trigger = self.new_trigger()
+        while not self.rows and trigger.keys() & {"run_date", "end_date"}:
+            trigger = self.new_trigger()
+        return trigger
+
     def job_edited(self):
         """Add, pause, resume, reschedule and remove a job at run time, with a failover after one change."""
         label = f"edited-{len(self.history)}"
-        first, second = self.new_trigger(), self.new_trigger()
+        first = self.trigger_for_edit()
+        second = self.trigger_for_edit()
         changes = (
             lambda each: each.add_job(report, args=[label], id=label, misfire_grace_time=None, **first),
             lambda each: each.pause_job(label),
@@ -469,7 +477,7 @@ class Trial:
         with_failover = self.rng.choice(changes)
         for change in changes:
             if change is changes[3]:
-                second = self.new_trigger()
+                second = self.trigger_for_edit()
             if change is changes[0] or self.plain.get_job(label):
                 for scheduler in (self.plain, *([self.rng.choice(self.hosts)] if self.rows else self.hosts)):
                     change(scheduler)
