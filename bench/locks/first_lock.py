@@ -2,18 +2,21 @@
 
 The CPU time includes that of the process's children, such as a guardian. The baselines are redis-py's `Lock`, and an advisory lock
 taken with psycopg. The programs alternate, so that other load on the machine slows all of them alike.
+`--commit` adds our programs on the source of another commit.
 """
 
-import os
 import resource
 import subprocess
 import sys
 import tempfile
 import time
+from pathlib import Path
 from statistics import median
 from typing import Any, Final
 
+from tests.releases.trees import env_of, extract
 from tests.servers.every import on_each
+from tests.servers.packages import ROOT
 
 from bench.support.report import case, parser, show
 
@@ -47,9 +50,9 @@ with incumbent.Client(url, ttl=5).lock("first"):
 }
 
 
-def run_ms(program: str, url: str, bytecode: str) -> tuple[float, float]:
+def run_ms(program: str, tree: Path, url: str, bytecode: str) -> tuple[float, float]:
     """Return the process's CPU time and its run time."""
-    environment = {**os.environ, "PYTHONPYCACHEPREFIX": bytecode, "PYTHONDONTWRITEBYTECODE": ""}
+    environment = {**env_of(tree), "PYTHONPYCACHEPREFIX": bytecode, "PYTHONDONTWRITEBYTECODE": ""}
     began_s, used_s = time.monotonic(), children_cpu_s()
     subprocess.run([sys.executable, "-c", f"url = {url!r}\n{program}"], env=environment, check=True)
     return 1e3 * (children_cpu_s() - used_s), 1e3 * (time.monotonic() - began_s)
@@ -60,22 +63,31 @@ def children_cpu_s() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
-def measure(engine: str, url: str, trials: int) -> list[dict[str, Any]]:
-    programs = {"baseline": BASELINES[engine], **OURS}
+def measure(engine: str, url: str, trials: int, commit: str | None) -> list[dict[str, Any]]:
+    programs = {"baseline": (BASELINES[engine], ROOT)}
+    for name, program in OURS.items():
+        programs[name] = (program, ROOT)
+        if commit:
+            programs[f"{name}, {commit}"] = (program, extract(commit))
     with tempfile.TemporaryDirectory(prefix="incumbent-bench-") as bytecode:
         rounds = [
-            {name: run_ms(program, url, bytecode) for name, program in programs.items()}
+            {name: run_ms(program, tree, url, bytecode) for name, (program, tree) in programs.items()}
             for _ in range(1 + trials)
         ][1:]  # the first round compiles the modules and creates the schema
-    return [
-        case(
-            f"{engine}: CPU time, {name}",
-            [each[name][0] for each in rounds],
-            to_baseline=round(median(each[name][0] / each["baseline"][0] for each in rounds), 2),
-            run_time_ms=round(median(each[name][1] for each in rounds)),
-        )
-        for name in programs
-    ]
+
+    def ratio(name: str, other: str) -> float:
+        return round(median(each[name][0] / each[other][0] for each in rounds), 2)
+
+    rows = []
+    for name in programs:
+        figures = {
+            "to_baseline": ratio(name, "baseline"),
+            "run_time_ms": round(median(each[name][1] for each in rounds)),
+        }
+        if commit and name in OURS:
+            figures["to_commit"] = ratio(name, f"{name}, {commit}")
+        rows.append(case(f"{engine}: CPU time, {name}", [each[name][0] for each in rounds], **figures))
+    return rows
 
 
 def main() -> None:
@@ -84,10 +96,12 @@ def main() -> None:
         "--engine", action="append", choices=list(BASELINES), help="only this one; may be repeated"
     )
     arguments.add_argument("--trials", type=int, default=11, help="processes for each program (11)")
+    arguments.add_argument("--commit", help="also compare with this commit")
     options = arguments.parse_args()
     if options.trials < 1:
         arguments.error("--trials: give 1 or more")
-    rows = on_each(options.engine or list(BASELINES), lambda name, url: measure(name, url, options.trials))
+    engines = options.engine or list(BASELINES)
+    rows = on_each(engines, lambda name, url: measure(name, url, options.trials, options.commit))
     show("first_lock", rows, as_json=options.json)
 
 
