@@ -20,7 +20,7 @@ from tests.releases.trees import released_env
 FIRST_FRAME_OF_0_8_0 = ["node", 1, "lines", "b", "disk", "id", True, 1, "a"]
 OLD_NODE = """
 import asyncio, pathlib, sys
-from tests.recipes.partition_logs.nodes import first_from, Nodes
+from tests.recipes.partition_logs.nodes import Nodes
 path, name, address = sys.argv[1:]
 nodes = Nodes(pathlib.Path(path))
 nodes.addresses[name] = address
