@@ -37,7 +37,7 @@ class Slow:
 
     def __call__(self, event: TermEvent) -> None:
         self.called.set()
-        assert self.go.wait(10)
+        self.go.wait()  # a timeout here would lose the event on a busy machine; the test has its own
         self.heard.append(event)
 
 
