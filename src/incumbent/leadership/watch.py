@@ -3,6 +3,7 @@
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import nullcontext
 
 from incumbent.engines.api import Engine
 from incumbent.engines.quiet import OBSERVE_EVERY_S, may_be_quiet
@@ -12,6 +13,7 @@ from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.state.queue import named
 from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import TRANSIENT, Tasks, log
+from incumbent.leadership.support.turns import Lane
 from incumbent.system.backoff import Backoff
 
 
@@ -145,15 +147,20 @@ async def follow_group[T](
     look: Callable[[], Awaitable[T]],
     cursor: Callable[[T], object],
     poll_s: Callable[[T], float] = lambda _: math.inf,
+    lane: Lane | None = None,
 ) -> AsyncGenerator[T | None]:
     """Yield what `look` finds: first as of now, then after each change, the latest only. None: the engine did not respond for
     `outage_s`. The same value may come again. `cursor` returns the cursor of the roster that was read, and `poll_s` can
-    shorten the time until the next read."""
+    shorten the time until the next read.
+
+    Callers that follow many groups pass a `lane`. Otherwise their reads could all time out together, again and again.
+    """
     backoff = Backoff(context.environment.rng)
     watch: GroupWatch | None = None
     try:
         while True:
-            found = await read_or_give_up(context, group, look)
+            with nullcontext() if lane is None else await lane.turn():
+                found = await read_or_give_up(context, group, look)
             yield found
             if found is None:
                 await backoff.pause()

@@ -26,6 +26,13 @@ SHARES = (
         f"{SIMULATED}a_worker_uses_one_session",
     ),
     mutant(
+        "all offered keys are read at once",
+        "recipes/share/member",
+        "lane=self._offers",
+        "lane=None",
+        f"{SIMULATED}keys_move_although_the_server_is_too_slow_to_read_them_all_in_one_timeout",
+    ),
+    mutant(
         "a key is released before its successor waits",
         "recipes/share/worker",
         "key.offer()",

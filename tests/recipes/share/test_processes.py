@@ -76,6 +76,7 @@ def test_a_kill_a_stop_and_a_drain_do_not_wait_for_the_ttl(engine, tmp_path):
 
 
 @pytest.mark.peak
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("engine", EVERY)
 def test_the_most_keys_run_on_one_worker_and_on_ten(engine, tmp_path):
     (tmp_path / "server").mkdir()
@@ -89,7 +90,8 @@ def test_the_most_keys_run_on_one_worker_and_on_ten(engine, tmp_path):
         fleet.until_divided(names[:1], is_idle=True)
         for name in names[1:]:
             fleet.start(name, "idle_blocking")
-        owners = fleet.until_divided(names, is_idle=True)
+        # With ZooKeeper's three servers on the same two cores, moving 1,800 keys can take over two minutes.
+        owners = fleet.until_divided(names, is_idle=True, within_s=300)
         assert max(Counter(owners.values()).values()) * len(names) * 100 <= 115 * len(fleet.keys)
         fleet.kill(names[1])
         fleet.until_divided([names[0], *names[2:]], is_idle=True)

@@ -67,6 +67,35 @@ async def test_a_new_worker_only_interrupts_the_keys_that_move(team):
     assert max(team.pauses[key][-1] for key in moved) < 0.1
 
 
+@pytest.mark.slow
+@with_team
+async def test_keys_move_although_the_server_is_too_slow_to_read_them_all_in_one_timeout(team):
+    server = asyncio.Lock()
+    requests = set()
+
+    async def serve():
+        async with server:
+            await asyncio.sleep(0.1)
+
+    async def queue_reads(method):
+        """Like a real server, it still handles a request whose client has given up."""
+        if method == "roster":
+            request = asyncio.create_task(serve())
+            requests.add(request)
+            await asyncio.shield(request)
+
+    team.keys = numbered(0, 400)
+    first = team.start("a", idle)
+    await team.settle()
+    first.engine.on_request = queue_reads
+    team.start("b", idle)
+    await team.settle(60)
+    for request in requests:
+        request.cancel()
+    assert team.loads.total() == 400
+    assert team.loads["a"] <= 230
+
+
 @with_team
 async def test_work_gets_the_grace_period_before_its_key_moves(team, caplog):
     team.start("a", slow_to_finish)
@@ -244,7 +273,7 @@ async def test_a_forgotten_key_is_not_started_again(team):
         await share.forget("k0")
     team.keys = []
     await share.forget("k0")
-    await team.settle(40)
+    await team.settle(60)
     assert await share.checkpoint("k0").get() is None
 
 

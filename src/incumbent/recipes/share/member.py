@@ -14,6 +14,7 @@ from incumbent.leadership.election import Election
 from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.state.member_value import member_value
 from incumbent.leadership.state.shares import WorkerReport, encode_report, key_group
+from incumbent.leadership.support.turns import Lane
 from incumbent.leadership.watch import follow_group, read_or_give_up
 from incumbent.recipes.lasting_member import LastingMember
 from incumbent.system.unmocked import sleep
@@ -38,6 +39,7 @@ class ShareMember:
         )
         self._reading = asyncio.Lock()
         self._confirming = asyncio.Lock()
+        self._offers = Lane(context.lock_turns)  # a worker can offer nearly all keys at once
 
     @property
     def id(self) -> str:
@@ -83,7 +85,8 @@ class ShareMember:
         async def read() -> Roster:
             return await self._context.engine.roster(holder.group)
 
-        async with aclosing(follow_group(self._context, holder.group, read, _cursor_of)) as rosters:
+        rosters = follow_group(self._context, holder.group, read, _cursor_of, lane=self._offers)
+        async with aclosing(rosters):
             while True:
                 roster = await anext(rosters)
                 if roster is None:
