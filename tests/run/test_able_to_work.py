@@ -100,13 +100,15 @@ def test_timed_out_wait_reports_the_engines_error(hosts):
     options = ("--wait", "10", "--quiet", "--restart")
     with redis(hosts.directory) as server:
         hosts.url = f"{server.url()}?accept=advisory"
-        _, waiting = start_standby(hosts, "true", options=options)
+        leader, waiting = start_standby(hosts, "true", options=options)
         server.kill()
         connecting = hosts.start("true", options=options, stderr=subprocess.PIPE)
         for process in (waiting, connecting):
             errors = process.communicate(timeout=60)[1].decode()
             assert process.returncode == 125
             assert "not elected within 10 s: EngineUnavailable: " in errors
+        leader.terminate()  # after a kill, its guardian would try to reach the server for a minute
+        leader.wait(60)
 
 
 @pytest.mark.long
