@@ -88,8 +88,9 @@ async def test_a_body_in_a_thread_sees_the_end_by_asking() -> None:
 
 
 @pytest.mark.slow
-async def test_nobody_follows_a_leader_whose_thread_works_on() -> None:
-    """P39: cancelling an await of `asyncio.to_thread` does not end the thread."""
+@pytest.mark.parametrize("is_awaited", [True, False])
+async def test_nobody_follows_a_leader_whose_thread_works_on(is_awaited: bool) -> None:
+    """P39: cancelling the block does not end the thread. One that the block doesn't await is only known by its marker."""
     store = StrangerStore(CLOCK.now_ns)
     began, ended = threading.Event(), threading.Event()
 
@@ -101,7 +102,11 @@ async def test_nobody_follows_a_leader_whose_thread_works_on() -> None:
 
     async def lead(election: incumbent.Election) -> None:
         async with election.campaign() as term:
-            await asyncio.to_thread(crunch, term)
+            if is_awaited:
+                await asyncio.to_thread(crunch, term)
+            else:
+                threading.Thread(target=crunch, args=(term,)).start()
+                await asyncio.Event().wait()
 
     async with (
         incumbent.connect(engine=StrangerEngine(store), ttl=TTL_S) as one,

@@ -150,7 +150,7 @@ PROGRESS = (
         "leadership/campaign/wait_limit.py",
         "        limit.extend(expires_in)",
         "        limit.extend(None)",
-        (DEAD_ON_POSTGRES,),
+        (suite("tests/run/test_able_to_work.py::test_short_wait_outlasts_a_dead_holder_on_postgresql"),),
         promises=("P80",),
     ),
     Mutant(
