@@ -25,7 +25,7 @@ TOPOLOGIES = (
         "engines/postgres/connection",
         " and not self.retired else",
         " else",
-        TWO_LEADERS,
+        f"{TWO_LEADERS}|old still leads in its first term",
     ),
     mutant(
         "postgresql-one-of-two-takeover",
