@@ -170,6 +170,22 @@ async def test_a_dead_holder_expires_although_the_nodes_of_a_cluster_respond_in_
     assert isinstance(answer, Claimed)
 
 
+@simulated
+async def test_a_renewal_fails_if_its_session_ends_between_its_read_and_its_write(world):
+    """P10."""
+    holder = world.engine()
+    session, _ = await lead(holder)
+    write = holder.store.raw.write
+
+    async def write_after_end(server, key, *arguments, **options):
+        del world.server.records[key]
+        return await write(server, key, *arguments, **options)
+
+    holder.store.raw.write = write_after_end
+    with pytest.raises(SessionGone):
+        await holder.renew(session)
+
+
 # --- restores ---------------------------------------------------------------------------------------------------------
 
 

@@ -266,7 +266,7 @@ RECORDS = (
         SESSIONS,
         "if found is None or found.version != version or reading.view.place != seen.view.place:",
         "if False:",
-        SIMULATION,
+        RARE_ORDERS,
         promises=("P10",),
     ),
     Mutant(

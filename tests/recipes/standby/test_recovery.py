@@ -168,6 +168,7 @@ async def test_replica_with_damaged_last_write_does_not_lead(tmp_path, caplog):
         await replicas.stop("a")
         replicas.start("a")  # this start finds no damage
         await replicas.until(lambda: replicas.standbys["a"].status().minimum)
+        assert replicas.standbys["a"]._state.journal.head.torn
         replicas.start("b")
         assert await replicas.send(b"0") == 314159
         await replicas.until(lambda: not replicas.standbys["a"]._state.journal.head.torn)
