@@ -406,10 +406,22 @@ def test_with_on_error_log_each_failure_is_recorded_and_the_term_continues(play,
     assert [record.exc_info[0].__name__ for record in caplog.records] == [error] * 3
 
 
-def test_with_on_error_log_a_job_that_handles_its_task_groups_error_succeeds_and_survives_a_loss(play):
+async def handles_its_task_groups_error():
+    with pytest.raises(ExceptionGroup):
+        await loses_a_lock_in_a_group()
+
+
+async def leaves_its_task_marked_as_cancelled():
+    """Like a library's own timeout that doesn't call `uncancel`."""
+    asyncio.current_task().cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await hangs()
+
+
+@pytest.mark.parametrize("step", [handles_its_task_groups_error, leaves_its_task_marked_as_cancelled])
+def test_with_on_error_log_a_job_that_handles_its_own_cancellation_succeeds_and_survives_a_loss(play, step):
     async def job(tick, term):
-        with pytest.raises(ExceptionGroup):
-            await loses_a_lock_in_a_group()
+        await step()
         await (instant if tick.at == 10 else hangs)(tick, term)
 
     async def tell(story):

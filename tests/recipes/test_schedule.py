@@ -15,7 +15,7 @@ from incumbent.engines.api import Cell, CellWrite, Claimed
 from incumbent.errors import EngineError, InvalidInput, OutcomeUnknown
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.term import Term
-from incumbent.recipes.schedule import CELL, Schedule, Work
+from incumbent.recipes.schedule import CELL, RETRY_S, Schedule, Work
 from incumbent.recipes.ticks import Mark, Missed, Tick, encode
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
@@ -226,9 +226,12 @@ def test_a_mark_whose_answer_was_lost_is_taken_for_ones_own() -> None:
         async with lab.connect(engine) as one:
             a = diary.start(one)
             await until(lambda: diary.started)
-            await asyncio.sleep(5)
+            await asyncio.sleep(9)
             engine.fail_next("write_cells", OutcomeUnknown("lost"), after_effect=True)
-            await asyncio.sleep(30)
+            await until(lambda: len(diary.started) == 2)
+            # A run that was taken for another process's would only begin after a pause.
+            assert diary.wall() < diary.ticks[1] + RETRY_S
+            await asyncio.sleep(25)
             assert [tick - diary.ticks[0] for tick in diary.ticks] == [0, 10, 20, 30]
             await end(a)
 

@@ -87,7 +87,7 @@ CELERY: Final[tuple[Mutant, ...]] = (
         ADAPTER,
         "is_due, next_s = self.is_due(entry)",
         "is_due, next_s = entry.is_due()",
-        (suite(f"{REDBEAT}::test_leader_that_is_paused_while_saving_a_run_does_not_repeat_it"),),
+        (suite(f"{REDBEAT}::test_leader_that_is_paused_while_saving_a_run_leaves_it_to_its_successor"),),
     ),
     Mutant(
         "a beat drops a recorded run if RedBeat cannot save it",

@@ -57,7 +57,7 @@ RUN_OUTCOMES = (
         "REPEAT_S_MIN",
     ),
     mutant(
-        "a task group's failure ends the schedule",
+        "a job's stray cancellation ends the schedule",
         "recipes/schedule",
         "own_task.forget_stray_cancellations(term)",
         "pass",
