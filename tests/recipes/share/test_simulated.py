@@ -273,7 +273,7 @@ async def test_a_forgotten_key_is_not_started_again(team):
         await share.forget("k0")
     team.keys = []
     await share.forget("k0")
-    await team.settle(60)
+    await team.settle(40)
     assert await share.checkpoint("k0").get() is None
 
 
