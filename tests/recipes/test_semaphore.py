@@ -226,6 +226,30 @@ def test_a_slot_that_was_lost_but_not_released_is_gone_around() -> None:
     simulate(story, seed=5)
 
 
+def test_the_first_waiter_gets_a_slot_whose_release_is_not_announced() -> None:
+    async def watch_silently(*_):
+        await asyncio.Event().wait()
+        yield
+
+    async def story(sim: Simulation) -> None:
+        lab = Lab(sim)
+        engine = lab.engine()
+        engine.watch = watch_silently
+        async with lab.connect() as one, lab.connect(engine) as two:
+
+            async def take() -> int:
+                async with Semaphore(two, "s", 1).hold() as slot:
+                    return slot.number
+
+            async with Semaphore(one, "s", 1).hold():
+                waiter = asyncio.create_task(take())
+                await asyncio.sleep(TTL_S)
+                assert not waiter.done()
+            assert await asyncio.wait_for(waiter, 2 * TTL_S) == 0
+
+    simulate(story, seed=5)
+
+
 def test_a_slot_that_was_taken_without_waiting_is_held_until_its_block_ends() -> None:
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)
