@@ -89,7 +89,7 @@ async def test_a_body_in_a_thread_sees_the_end_by_asking() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_awaited", [True, False])
-async def test_nobody_follows_a_leader_whose_thread_works_on(is_awaited: bool) -> None:
+async def test_nobody_follows_a_leader_whose_thread_works_on(*, is_awaited: bool) -> None:
     """P39: cancelling the block does not end the thread. One that the block doesn't await is only known by its marker."""
     store = StrangerStore(CLOCK.now_ns)
     began, ended = threading.Event(), threading.Event()
